@@ -34,7 +34,7 @@ from zerostate.node.layers import Layers
 from zerostate.node.ops.status_snapshot import NodeStatus, snapshot_status
 from zerostate.node.peer_names import PeerNames
 from zerostate.node.sampling import node_sampler
-from zerostate.node.signals import delaying_cancellation
+from zerostate.node.signals import Drain, delaying_cancellation
 from zerostate.node.spans import SpanReturns, peer_resource
 from zerostate.node.spans.backend import Backend
 from zerostate.node.spans.journal import JOURNAL_NAME
@@ -109,7 +109,9 @@ class ReadyInfo:
 
 
 async def run(
-    config: NodeConfig, on_ready: Callable[[ReadyInfo], Awaitable[None]]
+    config: NodeConfig,
+    on_ready: Callable[[ReadyInfo], Awaitable[None]],
+    drain: Drain | None = None,
 ) -> None:
     """Run one peer until cancelled.
 
@@ -130,7 +132,7 @@ async def run(
                 # The level excludes the node's own records, but not those of programs.
                 with suppress(ConfigError):
                     telemetry.send_logs(logging.CRITICAL + 1)
-            await _serve(config, identity, telemetry, on_ready)
+            await _serve(config, identity, telemetry, on_ready, drain)
         finally:
             telemetry.shutdown(TELEMETRY_SHUTDOWN_S)
 
@@ -140,6 +142,7 @@ async def _serve(
     identity: Identity,
     telemetry: TelemetryHandle,
     on_ready: Callable[[ReadyInfo], Awaitable[None]],
+    drain: Drain | None,
 ) -> None:
     settings = resolve(_telemetry_config(config, identity))
     backend = Backend(settings, config.trace_backend, telemetry.stats)
@@ -155,6 +158,8 @@ async def _serve(
             if layers.executing is not None:
                 path = config.data_dir / EXECUTED_NAME
                 start_clean(nursery, keep_saved, path, layers.executing.finished)
+            if drain and layers.finish_tasks:
+                start_clean(nursery, drain.run, layers.finish_tasks)
             tasks = TaskCommands(layers, nursery, trace_url=telemetry.trace_url)
             layers.debts.on_deferred_payment = tasks.on_deferred_payment
             layers.requester.late.on_late_result = tasks.on_late_result
@@ -279,7 +284,7 @@ async def open_layers(
         peers.relations.is_member = guilds.is_member_of_a_guild
         counts = [payments.stats, upkeep.stats]
         earnings: Earnings | None = None
-        executing = executor_health = None
+        executor: Executor | None = None
         if EXECUTES in config.capabilities:
             tracer, execution = ExecutionTracer(provider), _execution_config(config)
             runner = await stack.enter_async_context(
@@ -314,7 +319,6 @@ async def open_layers(
             start_clean(background, upkeep.run, "sending results", send_results)
             counts.append(earnings.stats)
             channels.expects = earnings.of
-            executing, executor_health = executor.executing, executor.health
             channels.expects_stream = executor.streams
         if WITNESSES in config.capabilities:
             Witness(peers, guilds, identity, clock)
@@ -368,8 +372,9 @@ async def open_layers(
             payments=payments,
             debts=debts,
             earnings=earnings,
-            executing=executing,
-            executor_health=executor_health,
+            executing=executor.executing if executor else None,
+            executor_health=executor.health if executor else None,
+            finish_tasks=executor.drain if executor else None,
             upkeep=upkeep,
             spans=spans,
             counts=tuple(counts),

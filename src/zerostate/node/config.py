@@ -138,6 +138,10 @@ class NodeConfig(BaseModel):
     """Increment of the nice value of the processes that compile and run tasks, so that
     they yield to other programs. 0 gives them the peer's own priority."""
 
+    drain_timeout_s: Annotated[float, Field(ge=0, le=MAX_WALL_S)] = 0.0
+    """How long an executor may finish its accepted tasks after Ctrl-C or SIGTERM, in
+    seconds. A second signal stops it at once. With 0, the first one does."""
+
     compile_timeout_s: Annotated[
         float, Field(ge=MIN_TIMEOUT_S, le=MAX_COMPILE_TIMEOUT_S, allow_inf_nan=False)
     ] = 180.0

@@ -1,6 +1,6 @@
 """The components of a running node, as used by the control API and the health server."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from zerostate.clock import Clock
@@ -55,6 +55,9 @@ class Layers:
     """The tasks running for other peers; None on a non-executor."""
 
     executor_health: ExecutorHealth | None = None
+
+    finish_tasks: Callable[[], Awaitable[None]] | None = None
+    """`Executor.drain`; None on a non-executor."""
 
     upkeep: Supervisor
 

@@ -13,7 +13,7 @@ import trio
 from zerostate.errors import ZeroStateError
 from zerostate.node import app
 from zerostate.node.config import NodeConfig
-from zerostate.node.signals import cancel_on_signal
+from zerostate.node.signals import Drain, cancel_on_signal
 from zerostate.p2p.logs import quiet_libp2p_logs
 from zerostate.telemetry.logs import configure_stdlib_logs
 from zerostate.telemetry.sanitising import build_sanitiser
@@ -40,7 +40,7 @@ def run_until_signalled(
 
     Further signals are ignored, even after this returns. The caller should then exit;
     the process is killed `zerostate.node.signals.DRAIN_S` after the first signal in any
-    case.
+    case. With ``drain_timeout_s``, all this follows the drain; see `cancel_on_signal`.
 
     Args:
         path: Configuration file.
@@ -98,5 +98,6 @@ async def _run(
         gc.set_threshold(GC_THRESHOLD)
         on_ready(config, ready)
 
-    with trio.CancelScope() as scope, cancel_on_signal(scope):
-        await app.run(config, report_ready)
+    drain = Drain(config.drain_timeout_s) if config.drain_timeout_s else None
+    with trio.CancelScope() as scope, cancel_on_signal(scope, drain):
+        await app.run(config, report_ready, drain)

@@ -6,7 +6,7 @@ import signal
 import pytest
 import trio
 
-from zerostate.node.signals import DRAIN_S, cancel_on_signal
+from zerostate.node.signals import DRAIN_S, Drain, cancel_on_signal
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGALRM)
 
@@ -41,6 +41,39 @@ async def test_first_signal_cancels_and_later_signals_are_ignored(second, caplog
     assert caplog.messages == ["already shutting down; exiting within 5 s"]
     assert 0 < signal.getitimer(signal.ITIMER_REAL)[0] <= DRAIN_S
     assert gc.get_freeze_count() > 0
+
+
+@pytest.mark.parametrize(
+    ("work_s", "signals_again", "stopped_s"),
+    [(20, False, 20), (900, False, 600), (20, True, 0)],
+)
+async def test_drain_ends_with_its_tasks_its_timeout_or_a_second_signal(
+    autojump_clock, work_s, signals_again, stopped_s
+):
+    async def finish_tasks():
+        assert signal.getitimer(signal.ITIMER_REAL)[0] > DRAIN_S
+        if signals_again:
+            signal.raise_signal(signal.SIGINT)
+        await trio.sleep(work_s)
+
+    drain = Drain(600)
+    with trio.CancelScope() as scope, cancel_on_signal(scope, drain):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(drain.run, finish_tasks)
+            await trio.testing.wait_all_tasks_blocked()
+            signal.raise_signal(signal.SIGTERM)
+            await trio.sleep_forever()
+
+    assert trio.current_time() == stopped_s
+    assert 0 < signal.getitimer(signal.ITIMER_REAL)[0] <= DRAIN_S
+
+
+async def test_signal_cancels_at_once_if_nothing_can_be_drained():
+    with trio.CancelScope() as scope, cancel_on_signal(scope, Drain(600)):
+        signal.raise_signal(signal.SIGTERM)
+        await trio.sleep_forever()
+
+    assert scope.cancelled_caught
 
 
 async def test_handlers_are_restored_without_signal():

@@ -128,6 +128,9 @@ def _common(options: PeerOptions, trace_backend: str | None = None) -> Iterator[
         ["wasm"] if options.workers else [],
     )
     yield from _setting("Concurrent tasks.", "workers", max(1, options.workers))
+    yield "# Seconds for which this peer may finish its tasks when it is asked to stop."
+    yield "# drain_timeout_s = 600"
+    yield ""
     yield "# Longest task that this peer accepts, in seconds; at most 86400."
     yield "# max_task_wall_s = 600"
     yield ""

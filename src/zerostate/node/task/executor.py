@@ -3,6 +3,7 @@
 import logging
 from collections import OrderedDict
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final, TypeVar, final
 
 import trio
@@ -18,6 +19,7 @@ from zerostate.errors import (
     P2PError,
     PriceError,
     RemoteError,
+    StoreError,
     StoreUnavailableError,
     TaskEndedError,
     UnpaidTasksError,
@@ -35,7 +37,7 @@ from zerostate.node.task.availability import respond_to_checks
 from zerostate.node.task.cancellation import Cancellations
 from zerostate.node.task.context import ExecutorContext
 from zerostate.node.task.executing import ExecutingTasks
-from zerostate.node.task.executor_health import ExecutorHealth
+from zerostate.node.task.executor_health import DRAINING, ExecutorHealth
 from zerostate.node.task.results import ANNOUNCE_AFTER_S, deliver_result
 from zerostate.node.task.supervision import execute_supervised
 from zerostate.node.task.transfer import fetch_input, parse
@@ -60,6 +62,11 @@ MAX_ENDED: Final = 1_024
 The oldest is evicted first. The limit is far above the number of concurrent tasks.
 """
 
+DRAIN_POLL_S: Final = 0.25
+
+PAYMENT_WAIT_S: Final = 30.0
+"""How long a drain waits for payments, which covers a requester's first retry."""
+
 _Task = TypeVar("_Task", pb.TaskOffer, pb.TaskRequest)
 
 _logger: Final = logging.getLogger("zerostate.node")
@@ -76,6 +83,7 @@ class Executor:
         self._ended: OrderedDict[TaskId, ExpectedStream] = OrderedDict()
         self._credit = CreditLimiter(parts.earnings, max_tasks=terms.max_unpaid_tasks)
         self._traces = TaskTraces()
+        self._open_requests = 0
         self.executing: Final = ExecutingTasks(parts.runner, parts.clock)
         self.health: Final = ExecutorHealth(parts.peers, parts.results)
         respond_to_checks(parts.peers, parts.results.require_free_space)
@@ -99,6 +107,29 @@ class Executor:
         Recently finished tasks are included, because payments may still be in flight.
         """
         return self._in_progress.get(task_id) or self._ended.get(task_id)
+
+    async def drain(self) -> None:
+        """Decline new tasks from now on, and wait until the others are delivered and paid.
+
+        Requesters that are disconnected, or do not pay within `PAYMENT_WAIT_S`, can pay
+        after a restart.
+        """
+        self.health.is_draining = True
+        while self._open_requests:  # noqa: ASYNC110  # once, at shutdown
+            await trio.sleep(DRAIN_POLL_S)
+        with trio.move_on_after(PAYMENT_WAIT_S), suppress(StoreError):
+            while await self._awaits_payment():  # noqa: ASYNC110  # the ledger polls the channels
+                await trio.sleep(DRAIN_POLL_S)
+        # A payment is stored before its response is sent.
+        await trio.sleep(DRAIN_POLL_S)
+
+    async def _awaits_payment(self) -> bool:
+        earnings = self._parts.earnings
+        for requester in self._parts.peers.connected():
+            await earnings.refresh_payments(requester)
+            if not earnings.unpaid(requester).isdisjoint(self._ended):
+                return True
+        return False
 
     async def _on_offer(self, guild_id: GuildId, message: Message) -> None:
         offer = _parse_task(pb.TaskOffer, message, guild_id)
@@ -140,6 +171,13 @@ class Executor:
         )
 
     async def _on_request(self, guild_id: GuildId, message: Message) -> None:
+        self._open_requests += 1
+        try:
+            await self._serve_request(guild_id, message)
+        finally:
+            self._open_requests -= 1
+
+    async def _serve_request(self, guild_id: GuildId, message: Message) -> None:
         request = _parse_request(message, guild_id)
         requester, started_s = message.author, trio.current_time()
         task_id = parse_task_id(request.task_id)
@@ -214,6 +252,8 @@ class Executor:
         Tasks that will not be retried wait here, up to the capacity. All others wait at
         their requester, which can then use whichever executor is free first.
         """
+        if self.health.is_draining:
+            raise ExecutorBusyError(DRAINING)
         in_progress = len(self._in_progress)
         if not asks_again:
             if in_progress >= self._parts.terms.capacity:
@@ -228,7 +268,8 @@ class Executor:
             )
 
     async def _notify_next(self) -> None:
-        if len(self._in_progress) >= self._parts.terms.workers:
+        is_full = len(self._in_progress) >= self._parts.terms.workers
+        if is_full or self.health.is_draining:
             return
         offered = self._turns.offer()
         if offered is None:

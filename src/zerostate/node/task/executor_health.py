@@ -11,6 +11,8 @@ from zerostate.p2p import PeerNode
 
 CHECK_INTERVAL_S: Final = 1.0
 
+DRAINING: Final = "the executor is shutting down, and accepts no new tasks"
+
 _logger: Final = logging.getLogger("zerostate.node")
 
 
@@ -22,7 +24,8 @@ class ExecutorHealth:
         self._peers: Final = peers
         self._results: Final = results
         self.problems: dict[str, str] = {}
-        """The description of each current problem, by its kind: ``disk`` or ``clock``."""
+        """The description of each current problem, by its kind: ``disk``, ``clock`` or ``drain``."""
+        self.is_draining = False
 
     async def run(self) -> None:
         while True:
@@ -34,7 +37,7 @@ class ExecutorHealth:
             await trio.sleep(CHECK_INTERVAL_S)
 
     def _find_problems(self) -> dict[str, str]:
-        problems = {}
+        problems = {"drain": DRAINING} if self.is_draining else {}
         try:
             self._results.require_free_space()
         except StoreUnavailableError as exc:
