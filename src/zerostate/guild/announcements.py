@@ -96,7 +96,8 @@ class _ExecutorSearch:
                 f"no executor found in the network; {summary}"
             ).with_hint(
                 f'start a peer with capabilities = ["{EXECUTES}"]; a node does not run'
-                " its own tasks. 'zerostate node peers' lists the connections"
+                " its own tasks unless it sets local_workers. 'zerostate node peers'"
+                " lists the connections"
             )
         return GuildNotFormedError(summary)
 

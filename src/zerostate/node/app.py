@@ -31,6 +31,7 @@ from zerostate.node.duplicates import DuplicateIdentities
 from zerostate.node.group.roster import ROSTER_NAME
 from zerostate.node.group.service import Group
 from zerostate.node.layers import Layers
+from zerostate.node.local_executor import LocalExecutor
 from zerostate.node.ops.status_snapshot import NodeStatus, snapshot_status
 from zerostate.node.peer_names import PeerNames
 from zerostate.node.sampling import node_sampler
@@ -171,10 +172,14 @@ async def _serve(
                 commands.methods(),
                 non_cancellable=NON_CANCELLABLE,
             )
+            supervise = layers.upkeep.run
+            if config.local_workers:
+                local = LocalExecutor(config, layers.peers)
+                start_clean(nursery, supervise, "local executor", local.run)
+                await local.wait_started()
             await nursery.start(server.serve)
             await on_ready(ReadyInfo(layers.peers, ops_url))
             start_clean(nursery, layers.payments.reach_chain)
-            supervise = layers.upkeep.run
             start_clean(nursery, supervise, "paying debts", layers.debts.run)
             start_clean(nursery, recovery.run)
             start_clean(nursery, supervise, "finding duplicates", layers.duplicates.run)

@@ -134,6 +134,10 @@ class NodeConfig(BaseModel):
     """Number of tasks to run concurrently, each in a separate process. Further tasks
     queue at their requesters, which are served round-robin."""
 
+    local_workers: Annotated[int, Field(ge=0, le=MAX_WORKERS)] = 0
+    """Number of this peer's own tasks to run concurrently on this machine, free of charge.
+    They are in addition to `workers`, and need no capability."""
+
     worker_nice: Annotated[int, Field(ge=0, le=MAX_NICE)] = 10
     """Increment of the nice value of the processes that compile and run tasks, so that
     they yield to other programs. 0 gives them the peer's own priority."""

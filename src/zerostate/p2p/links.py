@@ -152,7 +152,13 @@ class Links:
 
     def _latest_routes(self) -> list[Link]:
         """Return the direct connections or, if there are none, those that ended last."""
-        direct = [each for each in self._links.values() if each.relay is None]
+        # A connection within this host says nothing about its network.
+        local = self._peers.access.local_peer
+        direct = [
+            link
+            for peer_id, link in self._links.items()
+            if link.relay is None and peer_id != local
+        ]
         last_s = max((each.seen_s for each in direct), default=0)
         return [each for each in direct if self._lasted_until(each, last_s)]
 

@@ -48,6 +48,8 @@ class AccessList:
         self._me = me
         self.group: Final = config.group
         self._members: frozenset[PeerId] = frozenset(filter(None, [config.group]))
+        self.local_peer: PeerId | None = None
+        """A peer that this one runs on the same host. It is allowed without being listed."""
         self.is_invitee: Callable[[PeerId], bool] = _never
         self._counts = counts
         self._banned_until: dict[PeerId, float] = {}
@@ -121,7 +123,8 @@ class AccessList:
         if peer_id in self._deny:
             return "denied"
         is_listed = peer_id in self._allow or peer_id in self._members
-        if (self._allow or self.group) and not is_listed and peer_id != self._me:
+        is_own = peer_id in (self._me, self.local_peer)
+        if (self._allow or self.group) and not (is_listed or is_own):
             return "not_allowed"
         return None
 

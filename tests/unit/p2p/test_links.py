@@ -29,3 +29,18 @@ async def test_links_blame_the_own_link_if_pings_fail_one_after_another(
 
         assert links.is_offline
         assert all(links.to(each.peer_id).is_cut_off for each in others)
+
+
+async def test_responsive_local_peer_does_not_hide_an_outage(autojump_clock):
+    async with open_memory_peers(4, clock=FakeClock()) as (own, local, *others):
+        own.node.access.local_peer = local.peer_id
+        links = Links(own.node, FakeClock())
+        for each in others:
+            each.host.freeze()
+        for _ in range(10):
+            links.observe()
+            await trio.sleep(1)
+        for each in others:
+            each.host.thaw()
+
+        assert links.is_offline

@@ -128,6 +128,9 @@ def _common(options: PeerOptions, trace_backend: str | None = None) -> Iterator[
         ["wasm"] if options.workers else [],
     )
     yield from _setting("Concurrent tasks.", "workers", max(1, options.workers))
+    yield "# Additional workers for the tasks that this peer submits itself."
+    yield "# local_workers = 2"
+    yield ""
     yield "# Seconds for which this peer may finish its tasks when it is asked to stop."
     yield "# drain_timeout_s = 600"
     yield ""

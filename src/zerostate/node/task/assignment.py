@@ -339,7 +339,8 @@ class Assignments:
     def _is_offline(self, executor: PeerId, earlier: frozenset[PeerId]) -> bool:
         """Return whether all other peers have fallen silent, if there were any `earlier`."""
         responsive = self._parts.peers.responsive()
-        return bool(earlier - {executor}) and not responsive - {executor}
+        ignored = {executor, self._parts.peers.access.local_peer}
+        return bool(earlier - ignored) and not responsive - ignored
 
     def _record_declined(
         self, bid: Bid, task_id: TaskId, failure: ZeroStateError

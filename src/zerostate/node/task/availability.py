@@ -277,7 +277,7 @@ class ExecutorChecks:
             if not link.is_silent:
                 may_return = trio.current_time() - link.seen_s < REDIAL_S
                 return PeerLostError(_CLOSED if may_return else _CRASHED)
-            if self._peers.connected():
+            if self._peers.connected() - {self._peers.access.local_peer}:
                 return RequestTimeoutError(_SILENT)
             return RequestTimeoutError(f"{_SILENT}, unless the requester is offline")
         if (ratio := link.loss.ratio) and not self._links.loss_ratio:
