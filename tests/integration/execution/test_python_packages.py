@@ -123,3 +123,46 @@ def test_install_names_indirect_native_dependency(tmp_path, tag):
         Requirements(("shop",)).install()
 
     assert "cannot load native code" in raised.value.hint
+
+
+NATIVE_TAG = "cp312-cp312-manylinux_2_28_x86_64"
+ACCELERATED = {
+    "__init__.py": "try: from . import core\nexcept ImportError: pass",
+    "core.so": "",
+}
+
+
+def test_install_omits_optional_native_code_of_current_release(tmp_path):
+    write_wheel(tmp_path, "tax", {})
+    write_wheel(tmp_path, "tax", ACCELERATED, tag=NATIVE_TAG, version=2)
+
+    bundle = unpack(Requirements(("tax",)).install())
+
+    assert not bundle.stream
+    assert set(bundle.files) == {
+        ".packages/tax/__init__.py",
+        ".packages/tax-2.dist-info/METADATA",
+    }
+
+
+def test_install_reports_fallback_from_release_with_native_dependency(tmp_path):
+    write_wheel(tmp_path, "shop", {}, requires="tax")
+    write_wheel(tmp_path, "shop", {}, requires="engine", version=2)
+    write_wheel(tmp_path, "engine", {"core.so": ""}, tag=NATIVE_TAG)
+    write_wheel(tmp_path, "tax", ACCELERATED, tag=NATIVE_TAG)
+
+    bundle = unpack(Requirements(("shop", "tax")).install())
+
+    assert b"shop 1 instead of 2" in bytes(bundle.stream)
+    assert ".packages/tax/__init__.py" in bundle.files
+
+
+def test_install_reports_fallback_from_source_release_unless_pinned(tmp_path):
+    for name in ("shop", "tax"):
+        write_wheel(tmp_path, name, {})
+        (tmp_path / f"{name}-2.tar.gz").touch()
+
+    bundle = unpack(Requirements(("shop", "tax==1")).install())
+
+    [notice] = bytes(bundle.stream).splitlines()
+    assert b"shop 1 instead of 2" in notice

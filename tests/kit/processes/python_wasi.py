@@ -35,15 +35,17 @@ def use_local_wheels(monkeypatch, directory):
     monkeypatch.setenv("PIP_FIND_LINKS", str(directory))
 
 
-def write_wheel(directory, name, files, *, tag="py3-none-any", requires=None):
+def write_wheel(
+    directory, name, files, *, tag="py3-none-any", requires=None, version=1
+):
     requirement = f"Requires-Dist: {requires}\n" if requires else ""
     metadata = {
-        "METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: 1\n{requirement}",
+        "METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n{requirement}",
         "WHEEL": f"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: {tag}\n",
         "RECORD": "",
     }
-    with zipfile.ZipFile(directory / f"{name}-1-{tag}.whl", "w") as wheel:
+    with zipfile.ZipFile(directory / f"{name}-{version}-{tag}.whl", "w") as wheel:
         for path, text in files.items():
             wheel.writestr(f"{name}/{path}", text)
         for path, text in metadata.items():
-            wheel.writestr(f"{name}-1.dist-info/{path}", text)
+            wheel.writestr(f"{name}-{version}.dist-info/{path}", text)

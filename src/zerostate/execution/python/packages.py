@@ -11,7 +11,7 @@ import subprocess
 import sys
 import tempfile
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import takewhile
@@ -21,6 +21,7 @@ from urllib.parse import unquote
 
 from zerostate.errors import InputFileError
 from zerostate.execution.bundle import pack
+from zerostate.execution.python.distributions import Distribution, canonical_name
 from zerostate.execution.python.guest import PACKAGES
 
 INSTALL_TIMEOUT_S: Final = 600.0
@@ -28,14 +29,22 @@ INSTALL_TIMEOUT_S: Final = 600.0
 
 _PIP_OPTIONS: Final = (
     "--only-binary=:all:",
-    "--platform=any",
-    "--implementation=py",
     "--python-version=3.12.0",
     "--no-compile",
     "--no-input",
     "--no-user",
     "--disable-pip-version-check",
 )
+
+_PURE_WHEELS: Final = ("--implementation=py", "--platform=any")
+
+_ALL_WHEELS: Final = (
+    "--implementation=cp",
+    "--abi=cp312",
+    "--platform=manylinux2014_x86_64",
+    *(f"--platform=manylinux_2_{glibc}_x86_64" for glibc in range(5, 50)),
+)
+"""The most widely supported platform. It is fixed, so that all requesters get the same files."""
 
 _SANDBOX_MARKERS: Final = """
 from pip._vendor.packaging import markers
@@ -63,14 +72,21 @@ _BLOCK_START: Final = "# /// script"
 _PATH_OPTION: Final = re.compile(r"(-[rcf]|--[a-z-]+)[\s=]*(.+)")
 _INCLUDE_OPTIONS: Final = frozenset({"-r", "-c", "--requirement", "--constraint"})
 
+_FOUND_WHEEL: Final = re.compile(
+    r"Found link \S*/([\w.]+)-(\d+(?:\.\d+)*)-[^/\s]+\.whl"
+)
+_SKIPPED_SOURCE: Final = re.compile(
+    r"No sources permitted for ([\w.-]+): \S*-(\d+(?:\.\d+)*)\.(?:tar\.gz|zip)"
+)
+
 _UNUSED: Final = re.compile(
     r"^bin/|\.pyi$|/py\.typed$|\.dist-info/(?!METADATA$|entry_points\.txt$)"
 )
 """Installed files that a task does not need; some contain local paths."""
 
 _NATIVE_HINT: Final = (
-    "the sandbox cannot load native code, so every dependency needs a pure-Python wheel"
-    " (py3-none-any); if the package works without C extensions, install the dependencies"
+    "the sandbox cannot load native code, so every dependency needs a wheel that works"
+    " without it; if the package does work in pure Python, install the dependencies"
     " with 'pip install --target vendor', and pass --file .=vendor without --requirements"
 )
 
@@ -96,24 +112,98 @@ class Requirements:
         return repr(parts).encode()
 
     def install(self) -> bytes:
-        """Return a bundle of the packages' files, or raise `InputFileError`."""
+        """Return a bundle of the packages' files, or raise `InputFileError`.
+
+        Optional native code is omitted. The bundle's stream has a line for each package
+        of which a native installation would get a newer release.
+        """
         if not self.specifiers and self.file is None:
             return pack(b"")
-        with tempfile.TemporaryDirectory(prefix="zerostate-packages-") as directory:
-            from_file = ["-r", str(self.file)] if self.file else []
-            _run_pip(["--target", directory, *from_file, "--", *self.specifiers])
+        with tempfile.TemporaryDirectory(prefix="zerostate-packages-") as temporary:
+            directory, log = Path(temporary, "current"), Path(temporary, "log")
+            chosen = current = self._install(directory, *_ALL_WHEELS, f"--log={log}")
+            notices = list(self._source_releases(current, _decode(log.read_bytes())))
+            if any(each.needs_native_code for each in current.values()):
+                directory = Path(temporary, "pure")
+                chosen = self._install_pure(directory, current)
+                notices += _downgrades(current, chosen)
+            native = {name for each in chosen.values() for name in each.native_files}
             files = {}
-            for path in Path(directory).rglob("*"):
+            for path in directory.rglob("*"):
                 name = os.path.relpath(path, directory)
-                if path.suffix in {".so", ".pyd"}:
-                    raise InputFileError(
-                        f"a dependency contains the native library {name}"
-                    ).with_hint(_NATIVE_HINT)
-                if path.is_file() and not _UNUSED.search(name):
+                if path.is_file() and name not in native and not _UNUSED.search(name):
                     files[f"{PACKAGES}/{name}"] = path.read_bytes()
-            names = sorted(path.stem for path in Path(directory).glob("*.dist-info"))
+        names = (
+            each.metadata.stem
+            + (" (without its C extensions)" if each.libraries else "")
+            for each in chosen.values()
+        )
         _log.warning("preparing the script's dependencies: %s", ", ".join(names))
-        return pack(b"", files)
+        return pack("\n".join(notices).encode(), files)
+
+    def _install(self, directory: Path, *options: str) -> dict[str, Distribution]:
+        from_file = ["-r", str(self.file)] if self.file else []
+        _run_pip(
+            [*options, f"--target={directory}", *from_file, "--", *self.specifiers]
+        )
+        return Distribution.all_in(directory)
+
+    def _install_pure(
+        self, directory: Path, current: Mapping[str, Distribution]
+    ) -> dict[str, Distribution]:
+        """Install from pure-Python wheels, and from those of `current` that work as such."""
+        wheels = directory.with_name("wheels")
+        wheels.mkdir()
+        for each in current.values():
+            if each.libraries and not each.needs_native_code:
+                each.write_pure_wheel(wheels)
+        chosen = self._install(directory, *_PURE_WHEELS, f"--find-links={wheels}")
+        for each in chosen.values():
+            if each.libraries and each.needs_native_code:
+                raise InputFileError(
+                    f"a dependency contains the native library {each.libraries[0]}"
+                ).with_hint(_NATIVE_HINT)
+        return chosen
+
+    def _source_releases(
+        self, installed: Mapping[str, Distribution], log: str
+    ) -> Iterator[str]:
+        """Describe the unpinned packages whose later releases have no wheel, given pip's log.
+
+        Letting pip consider those releases would run their build scripts.
+        """
+        text = self.fingerprint().decode().replace("\\n", " ")
+        pins = re.findall(r"([\w.-]+)(?:\[[\w, -]*\])? *==", text)
+        wheels = _newest(_FOUND_WHEEL.findall(log))
+        for name, version in _newest(_SKIPPED_SOURCE.findall(log)).items():
+            if name in installed and name not in map(canonical_name, pins):
+                used = installed[name].version
+                if wheels.get(name) == used and _release(version) > _release(used):
+                    yield _notice(name, used, version, "has no suitable wheel")
+
+
+def _newest(releases: list[tuple[str, str]]) -> dict[str, str]:
+    ascending = sorted(releases, key=lambda release: _release(release[1]))
+    return {canonical_name(name): version for name, version in ascending}
+
+
+def _release(version: str) -> list[int]:
+    return [int(number) for number in re.sub(r"(\.0)+$", "", version).split(".")]
+
+
+def _downgrades(
+    current: Mapping[str, Distribution], chosen: Mapping[str, Distribution]
+) -> Iterator[str]:
+    for name, each in chosen.items():
+        if (version := current.get(name, each).version) != each.version:
+            yield _notice(name, each.version, version, "depends on native code")
+
+
+def _notice(name: str, used: str, current: str, reason: str) -> str:
+    return (
+        f"the script gets {name} {used} instead of {current}, which {reason};"
+        f" if it works with that release, require {name}=={used}"
+    )
 
 
 def inline_dependencies(name: str, source: bytes) -> tuple[str, ...] | None:
