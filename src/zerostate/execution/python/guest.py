@@ -51,14 +51,19 @@ COMMON_MODULES = (
 )
 """Standard modules that every image imports, besides those of this module."""
 
+PROBE = "ZEROSTATE_PROBE"
+"""The text of a `ProbeName`, and the argument of `preload` that enables them."""
+
 _FAILED = "failed"
 _ROOT = f"/{PACKAGES}"
-_ALL_VARIABLES = b"="
 
 _sources: dict[str, tuple[bytes, bytes]] = {}
 """The compressed source and bytecode of each file of the dependencies."""
 
 _variables_read: set[bytes] = set()
+_prefixes_read: set[str] = set()
+"""Prefixes of the variables that imports have searched for; an empty one matches all."""
+
 _unseeded: set[random.Random] = set()
 
 
@@ -104,16 +109,77 @@ class Finder:
                     yield prefix + name, True
 
 
+class ProbeName(str):
+    """A fictitious variable that reveals what a listing of the environment searches for.
+
+    Packages commonly select their settings by prefix, and so do not depend on the other
+    variables of a task. Any other use of the name counts as reading all variables.
+    """
+
+    __slots__ = ()
+
+    def startswith(self, prefix: str | tuple[str, ...], *bounds: object) -> bool:  # type: ignore[override, unused-ignore]  # bounds are unused
+        _prefixes_read.update([prefix] if isinstance(prefix, str) else prefix)
+        if bounds:
+            _prefixes_read.add("")
+        _filtered.add(id(self))
+        return False
+
+    def __getattribute__(self, name: str) -> object:
+        if name not in {"startswith", "encode"}:  # os.environ encodes its keys
+            _prefixes_read.add("")
+        return super().__getattribute__(name)
+
+    def _use(self, *_args: object) -> Any:  # noqa: ANN401  # stands for several operators
+        # The result is irrelevant, because this snapshot is discarded.
+        _prefixes_read.add("")
+        return 0
+
+    __eq__ = __ne__ = __hash__ = __contains__ = __getitem__ = __len__ = _use
+    __add__ = __radd__ = __format__ = __str__ = __repr__ = __iter__ = _use
+
+
+class ProbeKey(bytes):
+    """The encoded form of a `ProbeName`."""
+
+    name: ProbeName
+
+    def decode(self, *_args: object, **_options: object) -> str:
+        return self.name
+
+
+_probes: list[ProbeName] = []
+_filtered: set[int] = set()
+"""The identities of the probes that were tested for a prefix."""
+
+
 class WatchedVariables(dict[bytes, bytes]):
     """Storage for `os.environ` that records which missing variables are read."""
 
-    def __missing__(self, name: bytes) -> NoReturn:
+    is_probing = False
+
+    def __missing__(self, name: bytes) -> bytes:
+        if self.is_probing and name == PROBE.encode():
+            return b""
         _variables_read.add(name)
         raise KeyError(name)
 
     def __iter__(self) -> Iterator[bytes]:
-        _variables_read.add(_ALL_VARIABLES)
-        return super().__iter__()
+        if not self.is_probing:
+            _prefixes_read.add("")
+            return super().__iter__()
+        key = ProbeKey(PROBE.encode())
+        key.name = ProbeName(PROBE)
+        _probes.append(key.name)
+        return iter([key, *super().__iter__()])
+
+
+def _probes_had_effect() -> bool:
+    """Return whether a probe was kept, or used other than by testing it for a prefix."""
+    is_unfiltered = len(_filtered) < len(_probes)
+    _probes.append(ProbeName())  # nothing else refers to this one
+    is_kept = len(set(map(sys.getrefcount, _probes))) > 1
+    return is_unfiltered or is_kept or "" in _prefixes_read
 
 
 class HostStrings:
@@ -228,9 +294,15 @@ def _in_dependency() -> bool:
 
 
 def preload() -> None:
-    """Replay `PROFILE`, describe how to call `resume`, and exit with the memory intact."""
+    """Replay `PROFILE`, describe how to call `resume`, and exit with the memory intact.
+
+    The result is null if the step must be repeated without `PROBE`.
+    """
     _mount_packages()
-    vars(os.environ)["_data"] = vars(os.environb)["_data"] = WatchedVariables()
+    variables = WatchedVariables()
+    variables.is_probing = PROBE in sys.argv
+    del sys.argv[2:]
+    vars(os.environ)["_data"] = vars(os.environb)["_data"] = variables
     seed = random.Random.seed
 
     def watch_seed(
@@ -251,8 +323,11 @@ def preload() -> None:
 
     buffers = HostStrings("args"), HostStrings("environ")
     calls = buffers[0].calls() | buffers[1].calls()
+    entry_point = [calls, id(type(resume)), id(resume), id(buffers)]
+    is_discarded = variables.is_probing and _probes_had_effect()
+    variables.is_probing = False
     with open(RESULT, "w") as result:
-        json.dump([calls, id(type(resume)), id(resume), id(buffers)], result)
+        json.dump(None if is_discarded else entry_point, result)
     sys.stdout.flush()
     sys.path_importer_cache.pop("/", None)  # a task has other files
     gc.collect()
@@ -265,8 +340,11 @@ def resume(arguments: HostStrings, variables: HostStrings) -> NoReturn:
     with suppress(FileNotFoundError, NotADirectoryError):
         _load_sources(EXTERNAL_BYTECODE)
     environment = dict(variable.split("=", 1) for variable in variables.read())
-    names = set(map(os.fsencode, environment))
-    if names and _variables_read & {_ALL_VARIABLES, *names}:
+    prefixes = tuple(_prefixes_read)
+    if any(
+        name.startswith(prefixes) or os.fsencode(name) in _variables_read
+        for name in environment
+    ):
         _unload_modules()
     os.environ.update(environment)
     if directories := environment.get("PYTHONPATH"):

@@ -1,7 +1,7 @@
 """Images: the interpreter as a module in which a script's dependencies are already imported.
 
 Every step runs `zerostate.execution.python.guest` in the deterministic sandbox, in this
-process, and is cached by its inputs. See decision record 0021.
+process, and is cached by its inputs.
 """
 
 import fcntl
@@ -27,7 +27,7 @@ from zerostate.execution._wasmtime.guest import RunInputs
 from zerostate.execution._wasmtime.run import Run, RunLimits
 from zerostate.execution._wasmtime.settings import engine_config_sha256, engine_version
 from zerostate.execution._wasmtime.snapshot import call, call_pointer, with_snapshot
-from zerostate.execution.bundle import pack, unpack
+from zerostate.execution.bundle import Bundle, pack, unpack
 from zerostate.execution.frames import MAX_MODULE_BYTES
 from zerostate.execution.python import guest
 from zerostate.execution.python.interpreter import adapt, fingerprint
@@ -70,6 +70,14 @@ class ImageBuilder:
         with self._locked():
             return self._adapted()
 
+    def packages(self, requirements: Requirements) -> Bundle:
+        """Return the cached result of `Requirements.install`, without compiling anything.
+
+        The errors are those of `build`.
+        """
+        with self._locked():
+            return self._packages(requirements)
+
     def build(
         self,
         requirements: Requirements,
@@ -105,6 +113,10 @@ class ImageBuilder:
             lambda: adapt(self._interpreter), b"adapted", self._version.encode()
         )
 
+    def _packages(self, requirements: Requirements) -> Bundle:
+        path = self._cached(requirements.install, requirements.fingerprint())
+        return unpack(path.read_bytes())
+
     def _build(
         self,
         requirements: Requirements,
@@ -112,8 +124,7 @@ class ImageBuilder:
         env: Mapping[str, str],
         scripts: _Files,
     ) -> tuple[Path, dict[str, Path]]:
-        packages = self._cached(requirements.install, requirements.fingerprint())
-        data = dict(unpack(packages.read_bytes()).files)
+        data = dict(self._packages(requirements).files)
         sources = {name: data.pop(name) for name in list(data) if name.endswith(".py")}
         bytecode = self._step(self._compile_packages, sources)
         files = {**data, guest.BYTECODE: bytecode.read_bytes()}
@@ -146,11 +157,15 @@ class ImageBuilder:
             return bytes(unpack(run.output).files.get(guest.RESULT, b""))
 
     def _snapshot(self, files: _Files) -> bytes:
-        with self._run(["preload"], files, {}, STEP_LIMITS) as run:
-            has_output = run.stdout or len(unpack(run.output).files) > 1
-            host_calls, function_type, function, arguments = json.loads(_result(run))
-            size_bytes = run.measure().memory_peak_bytes
-            memory = self._compiled.links.guest.memory.read(0, size_bytes)
+        for argv in (["preload", guest.PROBE], ["preload"]):
+            with self._run(argv, files, {}, STEP_LIMITS) as run:
+                has_output = run.stdout or len(unpack(run.output).files) > 1
+                entry_point = json.loads(_result(run))
+                size_bytes = run.measure().memory_peak_bytes
+                memory = self._compiled.links.guest.memory.read(0, size_bytes)
+            if entry_point:
+                break
+        host_calls, function_type, function, arguments = entry_point
         imports = [imported.name for imported in self._compiled.module.imports]
         calls = [
             call(imports.index(name), values) for name, values in host_calls.items()
@@ -163,7 +178,10 @@ class ImageBuilder:
         image = with_snapshot(optimised.read_bytes(), memory, calls)
         is_too_large = len(image) > MAX_MODULE_BYTES
         if (has_output or is_too_large) and files[guest.PROFILE]:
-            # Each task then imports the dependencies itself, from their bytecode.
+            _log.warning(
+                "warning: each task will import the dependencies again, because they %s",
+                "write output on import" if has_output else "do not fit into an image",
+            )
             return self._snapshot({**files, guest.PROFILE: b""})
         return image
 
