@@ -2,15 +2,17 @@
 
 import hashlib
 import json
+import logging
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
+from itertools import chain
 from pathlib import Path
 from typing import Final, Self, final
 
 from zerostate.errors import OutputError
-from zerostate.execution.bundle import unpack
+from zerostate.execution.bundle import pack, unpack
 from zerostate.execution.manifest import Manifest
 from zerostate.execution.manifest_constants import MAX_ARGUMENT_CHARS, MAX_VARIABLES
 from zerostate.jobs.options import (
@@ -24,6 +26,8 @@ from zerostate.node.submission import TaskSubmission, load_files
 
 INPUT_VARIABLE: Final = "ZEROSTATE_INPUT"
 """Environment variable with the name of a task's input."""
+
+_log: Final = logging.getLogger(__name__)
 
 
 @final
@@ -43,6 +47,9 @@ class Program:
 
     is_script: bool
 
+    added_files: frozenset[str] = frozenset()
+    """Names of the files that a script's imports and dependencies added to those given."""
+
     @property
     def fingerprint(self) -> str:
         """Hash of everything but the input that determines a successful task's output."""
@@ -61,7 +68,7 @@ class Program:
         Raises:
             ZeroStateError: A file or the manifest is invalid.
         """
-        source = options.module
+        source, given = options.module, {options.module.name, *options.files}
         options = resolve_script(options)
         fields = build_manifest_fields(options)
         for name, value in (overrides or {}).items():
@@ -91,24 +98,54 @@ class Program:
             unpack(task.input).files if manifest.files else {},
             task.input_sha256,
             is_script=options.module != source,
+            added_files=frozenset(options.files.keys() - given),
         )
 
     def resuming(self, fingerprint: str | None) -> Self:
-        """Return this script on the module that gives it `fingerprint`, or else unchanged."""
+        """Return the form of this script that has `fingerprint`, or else the script unchanged.
+
+        An earlier release may have begun the job on another module, and with fewer files.
+        """
         if not self.is_script or fingerprint in {None, self.fingerprint}:
             return self
-        fields = object_field(self.params, "manifest") or {}
-        for path, sha256 in module_variants(Path(str(self.params["module_path"]))):
-            module = {"module_sha256": sha256}
-            params = {"module_path": str(path), "manifest": {**fields, **module}}
-            variant = replace(
-                self,
-                params={**self.params, **params},
-                manifest=self.manifest.model_copy(update=module),
-            )
+        modules = frozenset(name for name in self.added_files if name.endswith(".py"))
+        same_module = [self, self._without(modules)]
+        programs = [*same_module, self._without(self.added_files)]
+        other_modules = (
+            program._on_module(path, sha256)  # noqa: SLF001  # the same class
+            for path, sha256 in module_variants(Path(str(self.params["module_path"])))
+            for program in programs
+        )
+        for variant in chain(same_module, other_modules):
             if variant.fingerprint == fingerprint:
+                if omitted := sorted(modules - variant.files.keys()):
+                    _log.warning(
+                        "warning: the job resumes as it began, without %s;"
+                        " to change that, choose a new output directory",
+                        ", ".join(omitted),
+                    )
                 return variant
         return self
+
+    def _on_module(self, path: Path, sha256: str) -> Self:
+        module = {"module_sha256": sha256}
+        fields = object_field(self.params, "manifest") or {}
+        params = {"module_path": str(path), "manifest": {**fields, **module}}
+        return replace(
+            self,
+            params={**self.params, **params},
+            manifest=self.manifest.model_copy(update=module),
+        )
+
+    def _without(self, names: frozenset[str]) -> Self:
+        files = {name: data for name, data in self.files.items() if name not in names}
+        paths = object_field(self.params, "files") or {}
+        return replace(
+            self,
+            params={**self.params, "files": {name: paths[name] for name in files}},
+            files=files,
+            files_sha256=hashlib.sha256(pack(b"", files)).digest(),
+        )
 
     def params_for(self, label: str) -> dict[str, object]:
         """Return `params` for the input named `label`."""

@@ -5,7 +5,7 @@ import logging
 import re
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -59,15 +59,22 @@ _MAX_RETRIES_BYTES: Final = 64 << 10
 _retry_at_s: Final = LruCache[bytes, float](_MAX_RETRIES_BYTES)
 """Scripts that run without an image, so that a client does not retry pip for each task."""
 
+_MAX_REPORTED_BYTES: Final = 256 << 10
+"""Capacity of `_reported`, enough for hundreds of messages."""
+
+_reported: Final = LruCache[tuple[Path, str], bool](_MAX_REPORTED_BYTES)
+"""The messages about each script, so that a client does not repeat them for each task."""
+
 _log: Final = logging.getLogger(__name__)
 
 
 def import_hint(stderr: str) -> str | None:
     """Explain a failed script's import error, if its standard error has one."""
     names = _MISSING_MODULE.findall(stderr)
-    if not names:
-        return None
-    name = names[-1]
+    return _module_hint(names[-1]) if names else None
+
+
+def _module_hint(name: str) -> str:
     if name in _COMPILED_PACKAGES:
         return (
             f"{name} needs C extensions, which the sandbox cannot load; use pure Python,"
@@ -85,19 +92,20 @@ def import_hint(stderr: str) -> str | None:
     return (
         f"installed packages are not sent with a script; add {name} with --file PATH,"
         " or its package with --requirements FILE or inline metadata, which works only"
-        " if it has no C extensions"
+        " if it needs no C extensions"
     )
 
 
 def resolve_script(options: TaskOptions) -> TaskOptions:
     """Convert a task whose module is a ``.py`` file to one that runs the interpreter.
 
-    The script becomes an input file. If it declares dependencies, they are built into
-    the module, which can take a minute on first use. Other tasks are returned unchanged.
+    The script becomes an input file, as do the modules beside it that it imports. If it
+    declares dependencies, they are built into the module, which can take a minute on
+    first use. Other tasks are returned unchanged.
 
     Raises:
-        ConfigError: No interpreter is configured, the manifest file is invalid, or
-            an input file has the name of the script.
+        ConfigError: No interpreter is configured, the manifest file is invalid, an input
+            file has the name of the script, or the script lacks a module to start.
         InputFileError: The script is unreadable, or its dependencies are unusable.
         OutputError: The dependencies cannot be cached.
     """
@@ -126,9 +134,7 @@ def resolve_script(options: TaskOptions) -> TaskOptions:
         defaults={"name": name, "limits": SCRIPT_LIMITS},
     )
     prepared = _with_dependencies(task, [script.name, *map(str, args)])
-    if prepared is task:
-        return _with_adapted_interpreter(task)
-    return prepared
+    return _without_image(task, script.name) if prepared is task else prepared
 
 
 def module_variants(module: Path) -> Iterator[tuple[Path, str]]:
@@ -154,10 +160,50 @@ def _is_supported(interpreter: bytes) -> bool:
     return hashlib.sha256(interpreter).hexdigest() == INTERPRETER_SHA256
 
 
-def _with_adapted_interpreter(task: TaskOptions) -> TaskOptions:
-    """Adapt the interpreter of a script without an image, if it is the supported build."""
+def _with_local_modules(
+    task: TaskOptions, script: str, packages: Mapping[str, bytes | memoryview] | None
+) -> TaskOptions:
+    """Add the modules beside the script that it imports, and report the missing ones.
+
+    `packages` has the files of the dependencies, or is None if they are unknown.
+    """
+    from zerostate.execution.python.local_modules import find_modules
+
+    found = find_modules(script, task.files, packages or {})
+    missing = {
+        name: f"{importer} imports {name}, which is neither beside the script nor a dependency"
+        for name, importer in found.missing.items()
+    }
+    messages = []
+    if found.files:
+        messages.append(f"sending with {script}: {', '.join(sorted(found.files))}")
+    if found.omitted:
+        messages.append(
+            f"warning: {script} may import files that are not sent:"
+            f" {', '.join(sorted(found.omitted))}; add them with --file if it needs them"
+        )
+    if packages is not None:
+        if found.fatal:
+            raise ConfigError(missing[found.fatal]).with_hint(_module_hint(found.fatal))
+        messages += (f"warning: {text}" for text in missing.values())
+    _report_once(task.files[script], messages)
+    return replace(task, files={**task.files, **found.files})
+
+
+def _report_once(script: Path, messages: Iterable[str]) -> None:
+    for message in messages:
+        if not _reported.get((script, message)):
+            _reported.put((script, message), value=True)
+            _log.warning("%s", message)
+
+
+def _without_image(task: TaskOptions, script: str) -> TaskOptions:
+    """Add a script's modules, and adapt its interpreter if that is the supported build."""
+    builder = _image_builder(task)
+    # A custom interpreter may embed packages, and unusable dependencies have been reported.
+    is_known = builder and b"# /// script" not in _read(task.files[script])
+    task = _with_local_modules(task, script, {} if is_known else None)
     try:
-        builder = _image_builder(task)
         return replace(task, module=builder.plain()) if builder else task
     except OutputError as exc:
         _log.warning("the script runs on the unmodified interpreter: %s", exc)
@@ -222,14 +268,17 @@ def _with_image(task: TaskOptions, argv: list[str], source: bytes) -> TaskOption
             "dependencies are ignored with a custom interpreter; %s", _SETUP_HINT
         )
         return task
+    requirements = Requirements(specifiers or (), task.requirements)
+    packages = builder.packages(requirements)
+    notices = bytes(packages.stream).decode().splitlines()
+    _report_once(task.files[argv[0]], (f"warning: {text}" for text in notices))
+    task = _with_local_modules(task, argv[0], packages.files)
     scripts = {
         name: _read(path)
         for name, path in task.files.items()
         if name.lower().endswith(".py")
     }
-    image, data = builder.build(
-        Requirements(specifiers or (), task.requirements), argv, task.env, scripts
-    )
+    image, data = builder.build(requirements, argv, task.env, scripts)
     return replace(task, module=image, files={**data, **task.files}, requirements=None)
 
 

@@ -27,6 +27,7 @@ SHOP = {
 import os, random
 TOTAL = sum(range(1_000_000))
 MODE = os.environ.get("MODE")
+SETTINGS = {k: v for k, v in os.environ.items() if k.startswith("SHOP_")}
 dice, loaded_dice = random.Random(), random.Random(1)
 def fail():
     raise ValueError("closed")
@@ -41,6 +42,7 @@ def backend():
         return "fallback"
 """,
     "mapped.py": "import mmap",
+    "copied.py": "import os; VARIABLES = dict(os.environ)",
     "banner.py": "print('welcome')",
     "template.py": "{% not python %}",
     "plugins/tax.py": "RATE = 7",
@@ -111,6 +113,30 @@ def runner_of(task):
 
 def test_task_does_not_repeat_imports(run):
     assert run("import shop").fuel < 10**8 < run("sum(range(1_000_000))").fuel
+
+
+def test_task_repeats_imports_only_for_variables_that_they_search_for(run):
+    source = "import os, shop; print(*shop.SETTINGS, *os.environ)"
+
+    assert run(source, env={"ZEROSTATE_INPUT": "a"}).fuel < 10**8
+    assert run(source, env={"SHOP_A": "1"}).text == "SHOP_A SHOP_A"
+
+
+def test_import_that_copies_environment_sees_exactly_the_variables_of_task(package):
+    source = "import shop.copied; print(shop.copied.VARIABLES)"
+    run = runner_of(package(source))
+
+    for env in ({}, {"A": "1"}):
+        assert run(source, env=env).text == str(env)
+
+
+def test_added_module_does_not_change_image(package):
+    Path("report.py").write_text("import fractions, shop")
+
+    task = package("import report")
+
+    assert "report.py" in task.files
+    assert task.module == package("import shop").module
 
 
 def test_image_is_reproducible_and_survives_script_edits(package):

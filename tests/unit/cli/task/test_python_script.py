@@ -7,6 +7,7 @@ import pytest
 
 from zerostate.cli.task.python_script import install_interpreter
 from zerostate.errors import ConfigError, InputFileError
+from zerostate.execution.bundle import pack
 from zerostate.execution.python import image
 from zerostate.execution.python.packages import Requirements
 from zerostate.jobs import scripts
@@ -206,3 +207,38 @@ def test_interpreter_is_adapted_whatever_the_memory_limit(mib):
     assert resolve_script(options(limits=limits)).module.read_bytes() == module
     program = Program.load(options(), {"limits": limits})
     assert Path(program.params["module_path"]).read_bytes() == module
+
+
+@pytest.mark.usefixtures("failed_installs")
+def test_imported_module_is_sent_and_named_once(caplog):
+    Path("a.py").write_text("import report")
+    Path("report.py").touch()
+
+    for _ in range(2):
+        assert set(resolve_script(options("a.py")).files) == {"a.py", "report.py"}
+
+    assert caplog.messages == ["sending with a.py: report.py"]
+
+
+@pytest.mark.usefixtures("failed_installs")
+@pytest.mark.parametrize("metadata", ["", "# /// script\n# ///\n"])
+def test_missing_import_is_rejected_before_compilation(monkeypatch, caplog, metadata):
+    monkeypatch.setattr(Requirements, "install", lambda _: pack(b"an old release"))
+    Path("a.py").write_text(f"{metadata}import report")
+
+    with pytest.raises(ConfigError, match=r"a\.py imports report"):
+        resolve_script(options("a.py"))
+
+    assert caplog.messages == (["warning: an old release"] if metadata else [])
+
+
+def test_job_that_began_without_imported_module_resumes_without_it(caplog):
+    install_interpreter("python.wasm", None)
+    Path("a.py").write_text("def debug(): import report")
+    began = Program.load(options("a.py"))
+    Path("report.py").touch()
+
+    resumed = Program.load(options("a.py")).resuming(began.fingerprint)
+
+    assert (resumed.fingerprint, resumed.params) == (began.fingerprint, began.params)
+    assert "without report.py" in caplog.text
