@@ -20,7 +20,7 @@ def batches():
     spans = [
         span(
             trace,
-            trace * 1000 + number,
+            (number + trace * 20) % 100 + 1,
             start_ms=number,
             attributes=(("user", f"u{trace}-{number}" if number else "zoe"),),
         )

@@ -49,6 +49,7 @@ class WatchedWriter:
         self._failure = ""
         self._failed_ns = 0
         self._stalled_ns: int | None = None
+        self._last_stall_ns = 0
         self.on_stall: Callable[[], None] = lambda: None
 
     async def write(self, batch: TraceBatch) -> None:
@@ -70,7 +71,9 @@ class WatchedWriter:
         now_ns = self._clock.monotonic_ns()
         if isinstance(error, WriteStalledError):
             self.on_stall()
-            if self._stalled_ns is None:
+            is_new = now_ns - self._last_stall_ns > FAILURE_TTL_S * NS_PER_S
+            self._last_stall_ns = now_ns
+            if self._stalled_ns is None or is_new:
                 self._stalled_ns = now_ns
             if now_ns - self._stalled_ns < MAX_STALL_S * NS_PER_S:
                 return

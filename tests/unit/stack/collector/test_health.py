@@ -118,4 +118,6 @@ def test_only_a_lasting_stall_fails_the_health_check(disk, clock, writer):
     assert health_after_stall() == (200, None)
     clock.advance(MAX_STALL_S)
     assert health_after_stall() == (503, "write stalled")
-    assert len(stalls) == 3
+    clock.advance(3_600)
+    assert health_after_stall() == (200, None)
+    assert len(stalls) == 4

@@ -22,7 +22,7 @@ _SHRINK: Final = 4
 _RANK: Final = (
     "row_number() OVER (PARTITION BY trace_id ORDER BY start_ns, span_id) AS span_rank"
 )
-_RANKED: Final = select("span_id", _RANK).from_(SPANS)
+_RANKED: Final = select("trace_id", "span_id", _RANK).from_(SPANS)
 
 
 def find_page(snapshot: BackendSnapshot, query: TraceQuery) -> TracePage:
@@ -64,8 +64,11 @@ def _load(
     size = MAX_SPANS // max_spans
     for first in range(0, len(large), size):
         keys = large[first : first + size]
-        span_ids = {span_id for span_id, _ in snapshot.of_traces(keys).rows(earliest)}
+        wanted = {tuple(row[:2]) for row in snapshot.of_traces(keys).rows(earliest)}
+        span_ids = {span_id for _, span_id in wanted}
         for key, trace in snapshot.traces(keys, span_ids=span_ids).items():
-            omitted = max(0, counts[key] - len(trace.spans))
-            traces[key] = replace(trace, omitted_spans=omitted)
+            # Different traces may use the same span ids.
+            spans = tuple(e for e in trace.spans if (key, e.span.span_id) in wanted)
+            omitted = max(0, counts[key] - len(spans))
+            traces[key] = replace(trace, spans=spans, omitted_spans=omitted)
     return tuple(traces[key] for key in counts if key in traces)
