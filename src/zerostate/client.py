@@ -7,6 +7,7 @@ import asyncio
 import concurrent.futures
 import logging
 import os
+import sys
 import threading
 import time
 from collections.abc import (
@@ -244,7 +245,7 @@ class Client:
         since the call, and then cancels the remaining tasks. See `submit` for the
         other arguments.
 
-        Inputs other than a list or a tuple are read as the results are consumed. With
+        A large generator is read as the results are consumed. With
         `output_dir`, the outputs are saved there, and the job resumes as ``task map`` does.
         """
         until_s = None if timeout is None else time.monotonic() + timeout
@@ -257,22 +258,24 @@ class Client:
         unread: Iterator[Input] = (
             input_of(source, str(number)) for number, source in enumerate(inputs)
         )
-        is_whole = isinstance(inputs, list | tuple) and output_dir is None
         try:
             if output_dir is not None:
                 unread = job.resume(unread, Path(output_dir).absolute())
-            # If these inputs are invalid, no task starts.
-            first = list(unread) if is_whole else first_inputs(unread)
-            # An exhausted iterator frees its list, which `chain` would keep.
-            start = partial(self._start_job, job, chain(iter(first), unread))
-            stream = self._call_unless_shut_down(start)
+            is_in_memory = isinstance(inputs, list | tuple)
+            first, is_whole = (
+                (list(unread), True) if is_in_memory else first_inputs(unread)
+            )
+            if output_dir is not None or not is_whole:
+                # An exhausted iterator frees its list, which `chain` would keep.
+                first, unread = [], chain(iter(first), unread)
+            stream = self._call_unless_shut_down(
+                partial(self._start_job, job, first, unread, until_s)
+            )
         except BaseException:
             job.close()
             raise
-        if is_whole:
-            stream.drain(waits=False)
         stream.fill()
-        results = stream.results(until_s)
+        results = stream.results()
         return results if output_dir is None else _until_closed(results, job)
 
     def cancel(self, *futures: TaskFuture) -> bool:
@@ -300,13 +303,15 @@ class Client:
         if not was_shut_down:
             self._loop.call_soon_threadsafe(self._closing.set)
         try:
-            for stream in tuple(self._jobs.values()):
-                stream.drain(waits=wait)
+            errors = [each.drain(waits=wait) for each in tuple(self._jobs.values())]
         except BaseException:
             self.cancel()
             raise
         if wait:
             self._thread.join()
+        # Nobody may read the results, which would raise it too.
+        if error := next(filter(None, errors), None):
+            raise error
 
     def _serve(self) -> None:
         async def drain() -> None:
@@ -345,7 +350,11 @@ class Client:
             return self._call(work())
 
     async def _start_job(
-        self, job: StreamedJob, inputs: Iterator[Input]
+        self,
+        job: StreamedJob,
+        first: Iterable[Input],
+        inputs: Iterator[Input],
+        until_s: float | None,
     ) -> ReadAhead[TaskResult]:
         async def start(task_input: Input) -> TaskFuture:
             return self._future_of(job.start(task_input))
@@ -356,9 +365,11 @@ class Client:
         running = asyncio.create_task(job.run())
         running.add_done_callback(self._jobs.pop)
         self._jobs[running] = ReadAhead(
+            [await start(each) for each in first],
             inputs,
             lambda task_input: self._call(start(task_input)),
             lambda: self._loop.call_soon_threadsafe(job.has_all_inputs.set),
+            until_s,
         )
         return self._jobs[running]
 
@@ -473,4 +484,6 @@ def _until_closed(
     try:
         yield from results
     finally:
-        job.is_closed.wait()
+        # Ctrl-C may leave a task running until the client cancels it.
+        if not (sys.is_finalizing() or isinstance(sys.exception(), KeyboardInterrupt)):
+            job.is_closed.wait()

@@ -4,10 +4,11 @@ Inputs are read in the caller's thread, because a generator may use objects that
 to it, such as a database cursor.
 """
 
+import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import CancelledError, Future, wait
 from pathlib import Path
 from typing import Final, Generic, NamedTuple, TypeVar, final
@@ -16,6 +17,10 @@ MAX_INPUTS: Final = 256
 """Four inputs for each worker that a job can use, so that one slow task rarely idles others."""
 
 MAX_BYTES: Final = 256 * 10**6
+
+MAX_FIRST_INPUTS: Final = 10_000
+MAX_FIRST_BYTES: Final = 64 * 10**6
+"""Smaller jobs are read at once, so that a generator may use a file that is closed afterwards."""
 
 _Result = TypeVar("_Result")
 
@@ -29,15 +34,15 @@ class Input(NamedTuple):
         return len(self.source) if isinstance(self.source, bytes) else 0
 
 
-def first_inputs(inputs: Iterator[Input]) -> list[Input]:
-    """Read as many inputs as may be ahead of the results."""
+def first_inputs(inputs: Iterator[Input]) -> tuple[list[Input], bool]:
+    """Return the inputs that are read before a job starts, and whether there are no others."""
     first, size_bytes = [], 0
     for each in inputs:
         first.append(each)
         size_bytes += each.memory_bytes
-        if len(first) >= MAX_INPUTS or size_bytes >= MAX_BYTES:
-            break
-    return first
+        if len(first) >= MAX_FIRST_INPUTS or size_bytes >= MAX_FIRST_BYTES:
+            return first, False
+    return first, True
 
 
 @final
@@ -45,21 +50,26 @@ class ReadAhead(Generic[_Result]):
     """Schedules further inputs as results are consumed. Thread-safe.
 
     Args:
-        inputs: The inputs that have not been read yet.
+        scheduled: The futures of the inputs that have been started.
+        inputs: The other inputs.
         schedule: Starts the task for an input.
         on_end: Called once, when no more inputs will be scheduled.
+        until_s: The deadline of the results, on the monotonic clock.
     """
 
     def __init__(
         self,
+        scheduled: Iterable[Future[_Result]],
         inputs: Iterator[Input],
         schedule: Callable[[Input], Future[_Result]],
         on_end: Callable[[], object],
+        until_s: float | None,
     ) -> None:
+        self._until_s: Final = until_s
         self._inputs: Final = inputs
         self._schedule: Final = schedule
         self._on_end: Final = on_end
-        self._unconsumed: Final = deque[Future[_Result]]()
+        self._unconsumed: Final = deque(scheduled)
         self._ahead_bytes: Final[dict[Future[_Result], int]] = {}
         self._has_ended = False
         self._error: BaseException | None = None
@@ -79,21 +89,24 @@ class ReadAhead(Generic[_Result]):
         while not self._has_ended and self._blocking_future() is None:
             self._read()
 
-    def drain(self, *, waits: bool) -> None:
-        """Schedule all remaining inputs, as tasks finish if it `waits`.
+    def drain(self, *, waits: bool) -> Exception | None:
+        """Schedule the remaining inputs, and return the error that reading them raised, if any.
 
-        An error of the inputs is raised here too, because nobody may read the results.
+        If it `waits`, it keeps to the limit, and stops at the first failed task.
         """
         while not self._has_ended:
             if waits and (oldest := self._blocking_future()):
                 wait([oldest])
                 self._release(oldest)
+                if oldest.cancelled() or oldest.exception():
+                    self.end(CancelledError())
             elif error := self._read():
-                raise error
+                return error
+        return None
 
-    def results(self, until_s: float | None) -> Generator[_Result, None, None]:
+    def results(self) -> Generator[_Result, None, None]:
         """Yield the results. The first failure, or closing the generator, cancels the rest."""
-        futures = self._unconsumed
+        futures, until_s = self._unconsumed, self._until_s
         try:
             while True:
                 self.fill()
@@ -106,9 +119,11 @@ class ReadAhead(Generic[_Result]):
             if self._error is not None:
                 raise self._error
         finally:
-            self.end(CancelledError())
-            for future in reversed(futures):
-                future.cancel()
+            # At exit, the thread that would confirm a cancellation no longer runs.
+            if not sys.is_finalizing():
+                self.end(CancelledError())
+                for future in reversed(futures):
+                    future.cancel()
 
     def _read(self) -> Exception | None:
         """Schedule one input, or return the error that the iterator raised."""
@@ -120,6 +135,8 @@ class ReadAhead(Generic[_Result]):
                 return error
             if following is None:
                 self.end()
+            elif self._until_s is not None and time.monotonic() >= self._until_s:
+                self.end(TimeoutError())
             else:
                 self._add(following)
         return None

@@ -13,7 +13,7 @@ from kit.node.task_world import TASKS
 from zerostate import client as client_module
 from zerostate.cli.task import map_run
 from zerostate.client import Client
-from zerostate.errors import ConfigError, ProcessError
+from zerostate.errors import ConfigError, PriceError, ProcessError
 from zerostate.jobs import read_ahead
 from zerostate.jobs.control import ControlError
 from zerostate.jobs.options import TaskOptions
@@ -24,12 +24,17 @@ PRICE = 100
 AHEAD = 4
 
 
+def _input_of(params):
+    return Path(params["input_path"]).read_bytes()
+
+
 class UpperCaseNode:
     """Completes each task at once, and pays once per task id."""
 
     def __init__(self):
         self.reports, self.totals = {}, []
         self.extra = {}
+        self.running = set()
         self.is_response_lost = False
 
     async def call(self, method, params, *, timeout_s, on_progress=None):
@@ -42,7 +47,13 @@ class UpperCaseNode:
             self.totals.append(params)
             self._ended.set()
         elif method == "job_submit":
+            if _input_of(params) == b"endless":
+                self.running.add(params["task_id"])
+                on_progress("task.accepted", "", {"is_new": True})
+                await asyncio.Event().wait()
             return self._submit(params, on_progress)
+        elif method == "task_cancel" and params["task_id"] in self.running:
+            self.running.remove(params["task_id"])
         elif method == "task_cancel":
             raise ControlError("task_ended", "already completed", {})
         elif method == "task_result":
@@ -53,9 +64,7 @@ class UpperCaseNode:
         task_id = params["task_id"]
         on_progress("task.submitted", "", {"is_new": task_id not in self.reports})
         Path(task_id).mkdir(exist_ok=True)
-        Path(task_id, "output").write_bytes(
-            Path(params["input_path"]).read_bytes().upper()
-        )
+        Path(task_id, "output").write_bytes(_input_of(params).upper())
         self.reports[task_id] = {
             "task": {"kept_in": task_id, "executor": "bob"},
             "trace_id": TRACE_ID,
@@ -72,6 +81,7 @@ def node(tmp_path, monkeypatch):
     node = UpperCaseNode()
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(read_ahead, "MAX_INPUTS", AHEAD)
+    monkeypatch.setattr(read_ahead, "MAX_FIRST_INPUTS", 2)
     for module in (map_run, client_module):
         monkeypatch.setattr(module, "connect", lambda _path: node)
     for name in "abc":
@@ -159,7 +169,7 @@ def _failing(count):
 
 def test_early_error_of_the_inputs_starts_no_task(node):
     with Client() as client, pytest.raises(KeyError):
-        client.map(MODULE, _failing(2))
+        client.map(MODULE, _failing(1))
     assert not node.reports
 
 
@@ -233,3 +243,44 @@ def test_rejected_run_leaves_the_directory_usable(node, inputs, options, error):
 
     assert _outputs(_run(["a"])) == [b"A"]
     assert len(node.reports) == 1
+
+
+def test_small_generator_is_read_during_the_call(monkeypatch):
+    monkeypatch.setattr(read_ahead, "MAX_FIRST_INPUTS", 20)
+    Path("lines").write_text("x\n" * 10)
+    with Client() as client:
+        with Path("lines").open("rb") as lines:
+            results = client.map(MODULE, lines)
+        assert len(list(results)) == 10
+
+
+def test_closing_the_results_cancels_running_tasks(node):
+    with Client() as client:
+        results = client.map(MODULE, [b"a", b"endless"])
+        next(results)
+        results.close()
+        assert not node.running
+
+
+@pytest.mark.parametrize(
+    ("budget", "timeout", "error"), [(0, None, PriceError), (None, 0, TimeoutError)]
+)
+def test_shutdown_reads_no_further_inputs_of_a_failed_job(budget, timeout, error):
+    inputs = _inputs(50)
+    with Client(budget=budget) as client:
+        results = client.map(MODULE, inputs, timeout=timeout)
+
+    assert len(list(inputs)) >= 50 - AHEAD
+    with pytest.raises(error):
+        next(results)
+
+
+def test_cost_includes_a_killed_runs_task_that_is_no_longer_needed(node):
+    node.is_response_lost = True
+    with pytest.raises(ProcessError):
+        _run([b"a"])
+    node.is_response_lost = False
+
+    _run([b"changed"])
+
+    assert node.totals[-1]["cost"] == 2 * PRICE
