@@ -31,7 +31,7 @@ PATTERNS: Final = {
     "network": """
         unit/evidence/* unit/execution/* unit/guild/* unit/jobs/* unit/node/* unit/p2p/*
         unit/payment/* unit/verification/* unit/examples/test_programs.py
-        unit/cli/demo/* unit/cli/node/* unit/cli/task/* unit/cli/test_job_*
+        unit/cli/demo/* unit/cli/node/* unit/cli/task/*
         unit/cli/test_map_* unit/cli/test_output.py
         property/test_bidding_* property/test_bundles.py property/test_channel_*
         property/test_clock_offset.py property/test_envelopes_* property/test_guild_*

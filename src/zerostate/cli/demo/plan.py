@@ -144,6 +144,8 @@ def peer_spec(
         "listen": [f"/ip4/{LOOPBACK}/tcp/0"],
         "known": [peer_id for other, peer_id in peer_ids.items() if other != role],
         "capabilities": list(role.capabilities),
+        # The user is waiting for these tasks.
+        "worker_nice": 0,
         "otlp_endpoint": f"http://{LOOPBACK}:{ports.otlp_http}",
         "export_spans": exports,
         "collect_spans": not plan.shared_stack,
