@@ -185,7 +185,7 @@ print(resources.read_text("shop", "prices.txt"), metadata.version("shop"), end="
 print(*(module.name for module in pkgutil.iter_modules(shop.__path__)))
 """)
 
-    assert done.text.splitlines()[0] == "3 1 banner mapped native template"
+    assert done.text.splitlines()[0] == "3 1 banner copied mapped native template"
 
 
 @pytest.mark.parametrize(
