@@ -109,8 +109,8 @@ class Program:
         if not self.is_script or fingerprint in {None, self.fingerprint}:
             return self
         modules = frozenset(name for name in self.added_files if name.endswith(".py"))
-        same_module = [self, self._without(modules)]
-        programs = [*same_module, self._without(self.added_files)]
+        same_module: list[Self] = [self, self._without(modules)]
+        programs: list[Self] = [*same_module, self._without(self.added_files)]
         other_modules = (
             program._on_module(path, sha256)  # noqa: SLF001  # the same class
             for path, sha256 in module_variants(Path(str(self.params["module_path"])))

@@ -159,7 +159,8 @@ def _renumbered(rows: Array, codes: Array) -> bytearray:
     """Return the bytes of rows, with each series replaced by its entry in `codes`."""
     data = bytearray(rows.tobytes())
     if data:
-        np.frombuffer(data, rows.dtype)["series"] = codes[rows["series"]]
+        copy: Array = np.frombuffer(data, rows.dtype)
+        copy["series"] = codes[rows["series"]]
     return data
 
 
