@@ -4,6 +4,7 @@ Inputs are read in the caller's thread, because a generator may use objects that
 to it, such as a database cursor.
 """
 
+import logging
 import sys
 import threading
 import time
@@ -21,6 +22,8 @@ MAX_BYTES: Final = 256 * 10**6
 MAX_FIRST_INPUTS: Final = 10_000
 MAX_FIRST_BYTES: Final = 64 * 10**6
 """Smaller jobs are read at once, so that a generator may use a file that is closed afterwards."""
+
+_logger: Final = logging.getLogger("zerostate.client")
 
 _Result = TypeVar("_Result")
 
@@ -98,7 +101,9 @@ class ReadAhead(Generic[_Result]):
             if waits and (oldest := self._blocking_future()):
                 wait([oldest])
                 self._release(oldest)
-                if oldest.cancelled() or oldest.exception():
+                failure = "cancelled" if oldest.cancelled() else oldest.exception()
+                if failure:
+                    _logger.warning("a job's remaining inputs are skipped: %s", failure)
                     self.end(CancelledError())
             elif error := self._read():
                 return error
