@@ -20,6 +20,7 @@ GUARDED = "try: from .{} import f\nexcept ImportError: {}".format
             True,
         ),
         ({"__init__.py": GUARDED("_core", "pass"), "other.so": ""}, True),
+        ({"image.py": "from . import _core\n" + GUARDED("_core", "pass")}, True),
     ],
 )
 def test_native_code_is_needed_unless_each_extension_has_fallback(

@@ -111,3 +111,9 @@ def test_import_that_archive_or_dependency_may_provide_is_not_fatal(find, tmp_pa
 
     assert not find("import gone", ["library"]).fatal
     assert not find("import tqdm, gone", dependency=b"sys.modules['gone'] = a").fatal
+
+
+def test_missing_import_of_optional_given_module_is_not_fatal(find):
+    found = find("try: import needy\nexcept ImportError: pass", ["needy.py"])
+
+    assert (found.fatal, found.missing) == (None, {})

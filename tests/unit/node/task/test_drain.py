@@ -37,3 +37,21 @@ async def test_draining_executor_declines_tasks_as_busy(autojump_clock):
 
         assert bid.refusal == harness.results[0][1].outcome == ExecutorBusyError.code
         assert not harness.runner.orders
+
+
+async def test_drain_waits_for_delivery_when_no_payment_is_due(autojump_clock):
+    async with open_executor() as harness, trio.open_nursery() as nursery:
+        harness.earnings.paid.add(harness.task_id)
+        acknowledged = trio.Event()
+        harness.on_result.append(acknowledged.wait)
+        nursery.start_soon(lambda: harness.send(manifest=manifest()))
+        await harness.accepted.wait()
+        with trio.move_on_after(3) as waiting:
+            await harness.executor.drain()
+
+        assert harness.results
+        assert waiting.cancelled_caught
+        acknowledged.set()
+        with trio.fail_after(1):
+            await harness.executor.drain()
+        nursery.cancel_scope.cancel()
