@@ -44,6 +44,11 @@ def find(tmp_path):
         ("importlib.import_module('plugins.a')", {"plugins/a.py"}),
         ("from shop import (\n tax)\nsyntax of a later version", SHOP),
         ("try: import shop.tax\nexcept ImportError: sys.exit(1)", SHOP),
+        ("if __name__ == '__main__': import shop.tax", SHOP),
+        ("def f(): return import_module('shop.tax').VAT", SHOP),
+        ("def f(\n a\n):\n import shop.tax\nlater syntax", SHOP),
+        ("if __name__ == '__main__':\n import shop.tax\nlater syntax", SHOP),
+        pytest.param(f"import shop.tax\nif a{'+a' * 400}: pass", SHOP, id="deep"),
         ("import csv, tqdm, main", set()),
         ("if typing.TYPE_CHECKING: import secret", set()),
         ("from .. import secret\n'import secret'", set()),
@@ -117,3 +122,43 @@ def test_missing_import_of_optional_given_module_is_not_fatal(find):
     found = find("try: import needy\nexcept ImportError: pass", ["needy.py"])
 
     assert (found.fatal, found.missing) == (None, {})
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "if sys.platform != 'wasi': import secret",
+        "def f():\n if os.path.exists('secret.py'): import secret",
+        "find_spec('secret') and import_module('secret')",
+        "a = import_module('secret') if b else None",
+        "try: import gone\nexcept ImportError: pass\nelse: import secret",
+        "try:\n import secret\nexcept ImportError: pass\nlater syntax",
+        "try: import secret\nexcept ImportError: pass\nlater syntax",
+        "if a:\n def f():\n  import secret\nlater syntax",
+    ],
+)
+def test_guarded_module_is_named_but_not_added(find, source):
+    found = find(source)
+
+    assert (found.files, found.omitted) == ({}, {"secret.py"})
+
+
+def test_search_follows_given_module_whose_first_import_is_guarded(find, tmp_path):
+    (tmp_path / "first.py").write_text("if a: import report")
+
+    found = find("import first, report", ["first.py", "report.py"])
+
+    assert (set(found.files), found.omitted) == (SHOP, set())
+
+
+def test_shadowed_module_is_named_but_not_added(find):
+    found = find("import csv, json, tqdm, report", ["corpus/report.py"])
+
+    assert (found.files, found.omitted) == ({}, {"csv.py", "tqdm.py", "report.py"})
+    assert not find("import csv", ["csv.py"]).omitted
+
+
+def test_init_file_of_given_module_is_named_but_not_added(find):
+    found = find("import shop.unused", ["shop/unused.py"])
+
+    assert (found.files, found.omitted) == ({}, {"shop/__init__.py"})

@@ -6,6 +6,7 @@ import re
 import sys
 import warnings
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
@@ -32,8 +33,21 @@ _INERT_CALLS: Final = frozenset(
 _IMPORT_ERRORS: Final = re.compile(
     r"\b(?:ImportError|ModuleNotFoundError|Exception|BaseException)\b"
 )
+_LINE: Final = re.compile(rb"^([ \t]*)[^\s#)]", re.MULTILINE)
 _STATEMENT: Final = re.compile(
-    rb"^[ \t]*((?:from [\w.]+ )?import (?:\([^()]*\)|.+))", re.MULTILINE
+    rb"((?:try|except|if|elif|else|with|def)\b.*:[ \t]*)?"
+    rb"((?:from [\w.]+ )?import (?:\([^()]*\)|.+))"
+)
+_DEFINITION: Final = re.compile(rb"(?:async def|def|class) ")
+_MAIN_GUARD: Final = re.compile(rb"if __name__ *== *['\"]__main__['\"] *:")
+_MAIN_TESTS: Final = ("__name__ == '__main__'", "'__main__' == __name__")
+_BRANCHING: Final = (
+    ast.Try,
+    ast.TryStar,
+    ast.ListComp,
+    ast.SetComp,
+    ast.DictComp,
+    ast.GeneratorExp,
 )
 
 
@@ -44,10 +58,14 @@ class Need(IntEnum):
     """The file handles a failure of the import."""
 
     CONDITIONAL = 1
-    IN_FUNCTION = 2
-    TOP_LEVEL = 3
 
-    LEADING = 4
+    PRESUMED = 2
+    """An unguarded call or unparsed line that looks like an import."""
+
+    IN_FUNCTION = 3
+    TOP_LEVEL = 4
+
+    LEADING = 5
     """No earlier statement of the file can exit or provide the module."""
 
 
@@ -92,24 +110,54 @@ def analyse(name: str, source: bytes, *, is_main: bool = False) -> Analysis:
     """Return the imports of the file with the relative path `name`, in source order.
 
     The sandbox's Python may be newer than this one, so a file that cannot be parsed is
-    searched line by line, and its imports count as conditional.
+    searched line by line, as is one whose expressions are nested too deeply.
     """
     key = name, hashlib.sha256(source).digest(), is_main
     if cached := _analysed.get(key):
         return cached
-    need, statements = Need.LEADING, _parse(source)
-    if statements is None:
-        lines = _STATEMENT.findall(source)
-        statements = [node for line in lines for node in _parse(line) or ()]
-        need = Need.CONDITIONAL
+    package = name.split("/")[:-1]
+    analysis: Analysis | None = None
+    if (statements := _parse(source)) is not None:
+        with suppress(RecursionError):  # from ast.unparse
+            analysis = _analyse_tree(statements, package, is_main=is_main)
+    if analysis is None:
+        imports = _search_lines(source, package, is_main=is_main)
+        analysis = Analysis(tuple(imports), is_inert=False)
+    _analysed.put(key, analysis)
+    return analysis
+
+
+def _analyse_tree(
+    statements: list[ast.stmt], package: list[str], *, is_main: bool
+) -> Analysis:
+    need = Need.LEADING
     imports: list[Import] = []
     for statement in _executed(statements, is_main=is_main):
         if not _is_inert(statement):
             need = min(need, Need.TOP_LEVEL)
-        imports += _imports(statement, need, name.split("/")[:-1])
-    analysis = Analysis(tuple(imports), is_inert=need is Need.LEADING)
-    _analysed.put(key, analysis)
-    return analysis
+        imports += _imports(statement, need, package)
+    return Analysis(tuple(imports), is_inert=need is Need.LEADING)
+
+
+def _search_lines(
+    source: bytes, package: list[str], *, is_main: bool
+) -> Iterator[Import]:
+    """Yield the imports of unparsed source, and infer their guards from the indentation."""
+    blocks: list[tuple[int, Need]] = [(-1, Need.PRESUMED)]
+    for line in _LINE.finditer(source):
+        indent, start = len(line[1]), line.end(1)
+        while blocks[-1][0] >= indent:
+            blocks.pop()
+        outer = blocks[-1][1]
+        is_entry = is_main and _MAIN_GUARD.match(source, start)
+        inner = (
+            outer if is_entry or _DEFINITION.match(source, start) else Need.CONDITIONAL
+        )
+        blocks.append((indent, inner))
+        if found := _STATEMENT.match(source, start):
+            header, text = found.groups()
+            for statement in _parse(text) or ():
+                yield from _imports(statement, inner if header else outer, package)
 
 
 def _parse(source: bytes) -> list[ast.stmt] | None:
@@ -125,7 +173,7 @@ def _executed(statements: list[ast.stmt], *, is_main: bool) -> Iterator[ast.stmt
     for statement in statements:
         if not isinstance(statement, ast.If):
             yield statement
-        elif (test := ast.unparse(statement.test)) == "__name__ == '__main__'":
+        elif (test := ast.unparse(statement.test)) in _MAIN_TESTS:
             yield from statement.body if is_main else statement.orelse
         elif re.fullmatch(r"(\w+\.)?TYPE_CHECKING|False", test):
             yield from statement.orelse
@@ -178,7 +226,7 @@ def _imports(statement: ast.stmt, most: Need, package: list[str]) -> Iterator[Im
                 | ast.Attribute(attr="import_module"),
                 args=[ast.Constant(value=str(module))],
             ) if all(map(str.isidentifier, module.split("."))):
-                yield Import(module, (), min(need, Need.CONDITIONAL))
+                yield Import(module, (), min(need, Need.PRESUMED))
             case _:
                 children = list(ast.iter_child_nodes(node))
                 pending += (
@@ -194,12 +242,22 @@ def _need_within(parent: ast.AST, child: ast.AST) -> Need:
             return Need.OPTIONAL if has_fallback else Need.TOP_LEVEL
         case ast.With() if _names_import_error(parent.items):
             return Need.OPTIONAL  # contextlib.suppress
-        case ast.FunctionDef() | ast.AsyncFunctionDef():
+        case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.Lambda():
             return Need.IN_FUNCTION
-        case ast.With() | ast.ClassDef():
-            return Need.TOP_LEVEL
-        case _:
+        case (
+            ast.If(test=first)
+            | ast.IfExp(test=first)
+            | ast.While(test=first)
+            | ast.For(iter=first)
+            | ast.AsyncFor(iter=first)
+            | ast.Match(subject=first)
+            | ast.BoolOp(values=[first, *_])
+        ) if child is not first:
             return Need.CONDITIONAL
+        case _:
+            return (
+                Need.CONDITIONAL if isinstance(parent, _BRANCHING) else Need.TOP_LEVEL
+            )
 
 
 def _is_fallback(handler: ast.ExceptHandler) -> bool:

@@ -26,7 +26,11 @@ class LocalModules:
     """The files to add to the task, by name."""
 
     omitted: set[str] = field(default_factory=set)
-    """Files whose import is optional, like that of local settings, or beyond `MAX_MODULES`."""
+    """Files that the script may import, but that are not added.
+
+    Their import is guarded, like that of local settings, they would hide or change
+    another module, or they are beyond `MAX_MODULES`.
+    """
 
     missing: dict[str, str] = field(default_factory=dict)
     """Top-level modules that nothing supplies, each with a file that imports it."""
@@ -65,8 +69,14 @@ class _Search:
             for name in files
             if name != _stem(name) and self._is_relocated(name)
         }
+        self._given_packages = {
+            parent.as_posix()
+            for name in files
+            if name != _stem(name)
+            for parent in Path(name).parents
+        }
         self._found = LocalModules()
-        self._visited = {script}
+        self._visited: dict[str, Need] = {script: Need.LEADING}
         self._is_inert = True
 
     def run(self) -> LocalModules:
@@ -87,11 +97,12 @@ class _Search:
         source = _source(path)
         analysis = analyse(name, source or b"", is_main=name == self._script)
         for entry in sorted(analysis.imports, key=lambda entry: -entry.need):
-            if is_standard(entry.package):
-                continue
             need = min(most, entry.need)
             located = dict(self._locate(entry))
-            if not located:
+            if self._is_shadowed(entry.package):
+                self._found.omitted |= located.keys() - self._files.keys()
+                located.clear()
+            if not located and not is_standard(entry.package):
                 self._check(entry.package, name, need)
             for file, location in located.items():
                 if self._add(file, location, need):
@@ -105,12 +116,12 @@ class _Search:
         if source is None or not analysis.is_inert:
             self._is_inert = False
 
-    def _locate(self, entry: Import) -> Iterator[tuple[str, Path]]:
-        package = entry.package
-        if any(
+    def _is_shadowed(self, package: str) -> bool:
+        return is_standard(package) or any(
             package in each for each in (self._installed, self._relocated, self._files)
-        ):
-            return
+        )
+
+    def _locate(self, entry: Import) -> Iterator[tuple[str, Path]]:
         for module in entry.candidates():
             base = module.replace(".", "/")
             for name in (f"{base}/__init__.py", f"{base}.py"):
@@ -123,15 +134,22 @@ class _Search:
 
     def _add(self, name: str, path: Path, need: Need) -> bool:
         """Include a file in the task if it is needed, and return whether to visit it."""
-        if name in self._visited:
+        # A given file is visited again if its first import was guarded and this one is not.
+        earlier = self._visited.get(name)
+        if earlier is not None and not earlier <= Need.CONDITIONAL < need:
             return False
         if name not in self._files:
+            if _stem(name).removesuffix("/__init__") in self._given_packages:
+                # The given modules form a namespace package, which this file would replace.
+                self._found.omitted.add(name)
+                self._is_inert = False
+                return False
             is_full = len(self._found.files) == MAX_MODULES
-            if need is Need.OPTIONAL or is_full or not os.access(path, os.R_OK):
+            if need <= Need.CONDITIONAL or is_full or not os.access(path, os.R_OK):
                 self._found.omitted.add(name)
                 return False
             self._found.files[name] = path
-        self._visited.add(name)
+        self._visited[name] = need
         return True
 
     def _check(self, package: str, importer: str, need: Need) -> None:
