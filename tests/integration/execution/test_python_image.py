@@ -115,7 +115,7 @@ def test_task_does_not_repeat_imports(run):
     assert run("import shop").fuel < 10**8 < run("sum(range(1_000_000))").fuel
 
 
-def test_task_repeats_imports_only_for_variables_that_they_search_for(run):
+def test_search_by_prefix_is_repeated_for_variables_other_than_input(run):
     source = "import os, shop; print(*shop.SETTINGS, *os.environ)"
 
     assert run(source, env={"ZEROSTATE_INPUT": "a"}).fuel < 10**8

@@ -51,9 +51,13 @@ COMMON_MODULES = (
 )
 """Standard modules that every image imports, besides those of this module."""
 
-PROBE = "ZEROSTATE_PROBE"
-"""The text of a `ProbeName`, and the argument of `preload` that enables them."""
+INPUT_VARIABLE = "ZEROSTATE_INPUT"
+"""The variable that every task of a job has."""
 
+PROBE, USES_INPUT, SKIPS_INPUT = "probe", "uses-input", "skips-input"
+"""Modes of `preload`; the first finds out whether listings of the environment use `INPUT_VARIABLE`."""
+
+_ALL_VARIABLES = b"="
 _FAILED = "failed"
 _ROOT = f"/{PACKAGES}"
 
@@ -61,9 +65,6 @@ _sources: dict[str, tuple[bytes, bytes]] = {}
 """The compressed source and bytecode of each file of the dependencies."""
 
 _variables_read: set[bytes] = set()
-_prefixes_read: set[str] = set()
-"""Prefixes of the variables that imports have searched for; an empty one matches all."""
-
 _unseeded: set[random.Random] = set()
 
 
@@ -109,77 +110,97 @@ class Finder:
                     yield prefix + name, True
 
 
-class ProbeName(str):
-    """A fictitious variable that reveals what a listing of the environment searches for.
-
-    Packages commonly select their settings by prefix, and so do not depend on the other
-    variables of a task. Any other use of the name counts as reading all variables.
-    """
+class Probe(str):
+    """A string that records whether it is used. A snapshot that had one is discarded."""
 
     __slots__ = ()
 
-    def startswith(self, prefix: str | tuple[str, ...], *bounds: object) -> bool:  # type: ignore[override, unused-ignore]  # bounds are unused
-        _prefixes_read.update([prefix] if isinstance(prefix, str) else prefix)
-        if bounds:
-            _prefixes_read.add("")
-        _filtered.add(id(self))
-        return False
-
     def __getattribute__(self, name: str) -> object:
-        if name not in {"startswith", "encode"}:  # os.environ encodes its keys
-            _prefixes_read.add("")
+        # os.environ encodes its keys.
+        if type(self) is Probe or name not in {"startswith", "encode"}:
+            _used.add(id(self))
         return super().__getattribute__(name)
 
     def _use(self, *_args: object) -> Any:  # noqa: ANN401  # stands for several operators
-        # The result is irrelevant, because this snapshot is discarded.
-        _prefixes_read.add("")
+        _used.add(id(self))
         return 0
 
     __eq__ = __ne__ = __hash__ = __contains__ = __getitem__ = __len__ = _use
     __add__ = __radd__ = __format__ = __str__ = __repr__ = __iter__ = _use
 
 
-class ProbeKey(bytes):
-    """The encoded form of a `ProbeName`."""
+class ProbeName(Probe):
+    """The name `INPUT_VARIABLE` in a listing of the environment.
 
-    name: ProbeName
+    Packages commonly select their settings by prefix, so a test for a prefix that the
+    name lacks does not count as a use.
+    """
+
+    __slots__ = ()
+
+    def startswith(self, prefix: str | tuple[str, ...], *bounds: object) -> bool:  # type: ignore[override, unused-ignore]  # bounds are unused
+        if bounds or INPUT_VARIABLE.startswith(prefix):
+            _used.add(id(self))
+        _unfiltered.discard(id(self))
+        return False
+
+
+class EncodedProbe(bytes):
+    probe: Probe
 
     def decode(self, *_args: object, **_options: object) -> str:
-        return self.name
+        return self.probe
 
 
-_probes: list[ProbeName] = []
-_filtered: set[int] = set()
-"""The identities of the probes that were tested for a prefix."""
+_probes: list[Probe] = []
+_used: set[int] = set()
+"""The identities of the probes that were used."""
+
+_unfiltered: set[int] = set()
+"""The identities of the names that were not tested for a prefix."""
+
+
+def _new_probe(kind: type[Probe]) -> EncodedProbe:
+    encoded = EncodedProbe(INPUT_VARIABLE.encode())
+    encoded.probe = kind(INPUT_VARIABLE)
+    _probes.append(encoded.probe)
+    return encoded
 
 
 class WatchedVariables(dict[bytes, bytes]):
     """Storage for `os.environ` that records which missing variables are read."""
 
-    is_probing = False
+    mode = USES_INPUT
 
     def __missing__(self, name: bytes) -> bytes:
-        if self.is_probing and name == PROBE.encode():
-            return b""
+        if self.mode == PROBE and name == INPUT_VARIABLE.encode():
+            return _new_probe(Probe)
         _variables_read.add(name)
         raise KeyError(name)
 
     def __iter__(self) -> Iterator[bytes]:
-        if not self.is_probing:
-            _prefixes_read.add("")
-            return super().__iter__()
-        key = ProbeKey(PROBE.encode())
-        key.name = ProbeName(PROBE)
-        _probes.append(key.name)
-        return iter([key, *super().__iter__()])
+        if self.mode == PROBE:
+            key = _new_probe(ProbeName)
+            _unfiltered.add(id(key.probe))
+            return iter([key, *super().__iter__()])
+        _variables_read.add(_ALL_VARIABLES)
+        if self.mode == USES_INPUT:
+            _variables_read.add(INPUT_VARIABLE.encode())
+        return super().__iter__()
 
 
-def _probes_had_effect() -> bool:
-    """Return whether a probe was kept, or used other than by testing it for a prefix."""
-    is_unfiltered = len(_filtered) < len(_probes)
-    _probes.append(ProbeName())  # nothing else refers to this one
+def _next_mode() -> str | None:
+    """Return the mode in which to repeat `preload`, or None if no import saw a probe."""
+    if not _probes:
+        return None
+    _probes.append(Probe())  # nothing else refers to this one
     is_kept = len(set(map(sys.getrefcount, _probes))) > 1
-    return is_unfiltered or is_kept or "" in _prefixes_read
+    return USES_INPUT if is_kept or _used or _unfiltered else SKIPS_INPUT
+
+
+def _affects_imports(variable: str) -> bool:
+    is_listed = variable != INPUT_VARIABLE and _ALL_VARIABLES in _variables_read
+    return is_listed or os.fsencode(variable) in _variables_read
 
 
 class HostStrings:
@@ -296,12 +317,11 @@ def _in_dependency() -> bool:
 def preload() -> None:
     """Replay `PROFILE`, describe how to call `resume`, and exit with the memory intact.
 
-    The result is null if the step must be repeated without `PROBE`.
+    If an import saw a `Probe`, the result is instead the mode in which to repeat the step.
     """
     _mount_packages()
     variables = WatchedVariables()
-    variables.is_probing = PROBE in sys.argv
-    del sys.argv[2:]
+    variables.mode = sys.argv.pop()
     vars(os.environ)["_data"] = vars(os.environb)["_data"] = variables
     seed = random.Random.seed
 
@@ -324,10 +344,9 @@ def preload() -> None:
     buffers = HostStrings("args"), HostStrings("environ")
     calls = buffers[0].calls() | buffers[1].calls()
     entry_point = [calls, id(type(resume)), id(resume), id(buffers)]
-    is_discarded = variables.is_probing and _probes_had_effect()
-    variables.is_probing = False
+    variables.mode = USES_INPUT  # tasks must not see probes
     with open(RESULT, "w") as result:
-        json.dump(None if is_discarded else entry_point, result)
+        json.dump(_next_mode() or entry_point, result)
     sys.stdout.flush()
     sys.path_importer_cache.pop("/", None)  # a task has other files
     gc.collect()
@@ -340,11 +359,7 @@ def resume(arguments: HostStrings, variables: HostStrings) -> NoReturn:
     with suppress(FileNotFoundError, NotADirectoryError):
         _load_sources(EXTERNAL_BYTECODE)
     environment = dict(variable.split("=", 1) for variable in variables.read())
-    prefixes = tuple(_prefixes_read)
-    if any(
-        name.startswith(prefixes) or os.fsencode(name) in _variables_read
-        for name in environment
-    ):
+    if any(map(_affects_imports, environment)):
         _unload_modules()
     os.environ.update(environment)
     if directories := environment.get("PYTHONPATH"):

@@ -156,16 +156,15 @@ class ImageBuilder:
             # Without input, the script may well fail. Its start-up is recorded by then.
             return bytes(unpack(run.output).files.get(guest.RESULT, b""))
 
-    def _snapshot(self, files: _Files, *, probes: bool = True) -> bytes:
-        argv = ["preload", guest.PROBE] if probes else ["preload"]
-        with self._run(argv, files, {}, STEP_LIMITS) as run:
+    def _snapshot(self, files: _Files, mode: str = guest.PROBE) -> bytes:
+        with self._run(["preload", mode], files, {}, STEP_LIMITS) as run:
             has_output = run.stdout or len(unpack(run.output).files) > 1
-            entry_point = json.loads(_result(run))
+            result = json.loads(_result(run))
             size_bytes = run.measure().memory_peak_bytes
             memory = self._compiled.links.guest.memory.read(0, size_bytes)
-        if entry_point is None:
-            return self._snapshot(files, probes=False)
-        host_calls, function_type, function, arguments = entry_point
+        if isinstance(result, str):
+            return self._snapshot(files, mode=result)
+        host_calls, function_type, function, arguments = result
         imports = [imported.name for imported in self._compiled.module.imports]
         calls = [
             call(imports.index(name), values) for name, values in host_calls.items()
