@@ -124,6 +124,12 @@ class Program:
                         " to change that, choose a new output directory",
                         ", ".join(omitted),
                     )
+                if variant.manifest.module_sha256 != self.manifest.module_sha256:
+                    _log.warning(
+                        "warning: the job resumes with the interpreter and dependencies"
+                        " that it began with, and ignores any change of the requirements;"
+                        " to use the current ones, choose a new output directory"
+                    )
                 return variant
         return self
 

@@ -377,7 +377,7 @@ def test_printed_cost_excludes_a_payment_until_it_is_confirmed(node, capsys):
 
 @pytest.mark.parametrize("first", ["python.wasm", "cache/image"])
 def test_script_job_resumes_on_the_module_of_an_earlier_release(
-    node, monkeypatch, tmp_path, first
+    node, monkeypatch, tmp_path, caplog, first
 ):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     home, wasm = scripts.interpreter_path().parent, "\0asm\x01\0\0\0"
@@ -404,6 +404,7 @@ def test_script_job_resumes_on_the_module_of_an_earlier_release(
 
     assert outputs() == {"a": "1", "b": "2"}
     assert node.modules == [str(home / first)] * 2
+    assert caplog.text.count("ignores any change of the requirements") == 2
     for changed in (("cache/adapted", "edited"), ("cache/rebuilt",)):
         with pytest.raises(ConfigError, match="different module"):
             run_on(*changed)
