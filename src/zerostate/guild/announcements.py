@@ -156,6 +156,11 @@ class GuildFormation:
             ANNOUNCE_TOPIC, "guild_announce", body.SerializeToString()
         )
 
+    async def dial_providers(self, guild: Guild) -> None:
+        """Search the DHT once for providers of the wanted capabilities, and dial them."""
+        if self._context.peers.dht.is_on:
+            await self._search_all(guild, _ExecutorSearch())
+
     async def _announce_loop(self, guild: Guild) -> None:
         while not guild.is_formed():
             await self.announce(guild)
@@ -169,10 +174,13 @@ class GuildFormation:
         backoff = Backoff(SEARCH_AFTER_S)
         while self._context.peers.dht.is_on:
             await trio.sleep(backoff.next_s())
-            for capability in _capabilities_to_search(guild):
-                with trio.move_on_after(SEARCH_TIMEOUT_S):
-                    search = executors if capability == EXECUTES else _ExecutorSearch()
-                    await self._search(guild, capability, search)
+            await self._search_all(guild, executors)
+
+    async def _search_all(self, guild: Guild, executors: _ExecutorSearch) -> None:
+        for capability in _capabilities_to_search(guild):
+            with trio.move_on_after(SEARCH_TIMEOUT_S):
+                search = executors if capability == EXECUTES else _ExecutorSearch()
+                await self._search(guild, capability, search)
 
     async def _search(
         self, guild: Guild, capability: str, search: _ExecutorSearch

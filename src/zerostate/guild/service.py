@@ -117,6 +117,15 @@ class GuildService:
         """The configured maximum size of a guild that this peer creates."""
         return self._context.config.max_members
 
+    async def dial_providers(self, guild_id: GuildId) -> None:
+        """Connect to providers from the DHT, so that they receive a guild's next announcement.
+
+        Raises:
+            GuildError: The guild is unknown or has ended, or another peer created it.
+        """
+        guild = self._context.find_created(guild_id)
+        await self._founder.formation.dial_providers(guild)
+
     async def recruit(self, guild_id: GuildId) -> None:
         """Announce a guild that this peer created again, so that more peers can join.
 

@@ -42,6 +42,9 @@ RECRUIT_INTERVAL_S: Final = 15.0
 REJOIN_INTERVAL_S: Final = 2.0
 """Interval between announcements while an executor that has had a task is missing."""
 
+SEARCH_BACKOFF: Final = (4.0, 300.0)
+"""Initial and maximum interval, in seconds, between DHT searches for a second executor."""
+
 FAULT_BACKOFF: Final = (1.0, 60.0)
 """Initial and maximum pause, in seconds, for an executor that failed an accepted task."""
 
@@ -368,6 +371,7 @@ class ExecutorPool:
         guilds = self._parts.guilds
         self._recruit_at_s = trio.current_time() + RECRUIT_INTERVAL_S
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._search, guild_id)
             with suppress(GuildError):
                 view = guilds.show(guild_id)
                 while view.state == "open" and not self._is_idle():
@@ -383,6 +387,23 @@ class ExecutorPool:
                 if not executor.tasks:
                     del self._executors[peer_id]
             nursery.cancel_scope.cancel()
+
+    async def _search(self, guild_id: GuildId) -> None:
+        """Search the DHT while tasks wait for a single executor.
+
+        That may be the node's local executor, which completes the formation before its
+        search begins.
+        """
+        guilds, peers = self._parts.guilds, self._parts.peers
+        backoff = Backoff(*SEARCH_BACKOFF)
+        with suppress(GuildError):
+            while True:
+                await trio.sleep(backoff.next_s())
+                if any(len(each.candidates) == 1 for each in self._waiting.values()):
+                    connected = peers.connected()
+                    await guilds.dial_providers(guild_id)
+                    if peers.connected() - connected:
+                        self._recruit_soon()
 
     async def _recruit(self, guild_id: GuildId) -> None:
         try:

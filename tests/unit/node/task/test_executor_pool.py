@@ -21,6 +21,7 @@ from zerostate.node.task.queue import MAX_SEARCHING
 from zerostate.node.task.report import TaskReport
 from zerostate.node.tracing import NodeTracer, TaskSpanRecorder
 from zerostate.p2p.background import open_background
+from zerostate.p2p.dht.discovery import ADVERTISE_AFTER_S
 
 WASM = {"capabilities": ("wasm",)}
 EXPENSIVE = {**WASM, "price_base": 101, "price_per_gigafuel": 0}
@@ -235,3 +236,26 @@ async def test_absence_of_executors_is_reported_immediately(autojump_clock, offe
         nursery.start_soon(pool.find)
         await trio.sleep(1)
         assert pool.selector.queue.wait_reasons() == ["no known executor is connected"]
+
+
+async def test_task_waiting_for_only_executor_finds_another_in_dht(autojump_clock):
+    offers = {"a": {}, "hub": {}, "local": WASM, "far": WASM}
+    async with (
+        open_guild_world(offers, apart=offers, heartbeat_interval_s=1000) as world,
+        open_background() as nursery,
+    ):
+        for pair in (("a", "local"), ("hub", "a"), ("hub", "far")):
+            await world.connect(*pair)
+        world.network.loses = lambda _topic, sender, receiver: (
+            receiver == id_of("far") and sender != id_of("a")
+        )
+        world.peers["far"].discovery.advertise(("wasm",))
+        await trio.sleep(2 * ADVERTISE_AFTER_S)
+        pool = Pool(world, nursery)
+
+        found = [(await pool.find(queue_s=10))[0] for _ in range(2)]
+
+    assert [each.assignment.executor for each in found] == [
+        id_of("local"),
+        id_of("far"),
+    ]
