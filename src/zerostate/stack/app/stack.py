@@ -46,7 +46,7 @@ from zerostate.stack.collector import (
     Ledger,
     WatchedWriter,
 )
-from zerostate.stack.config.memory_limit import effective_limit_bytes
+from zerostate.stack.config.memory_limit import budget_within, effective_limit_bytes
 from zerostate.stack.config.settings import StackConfig, StackUrls
 from zerostate.stack.deletion import Tombstones
 from zerostate.stack.pipelines import DEFAULT as DEFAULT_CONFIGURATION
@@ -119,7 +119,8 @@ def run(config: StackConfig, *, on_ready: Callable[[StackUrls], None]) -> None:
     budget_bytes = effective_limit_bytes(config.memory_limit_bytes, TOTAL_BYTES)
     # Pipelines such as tail sampling may need more than a budget that nobody has chosen.
     hard_bytes = budget_bytes if config.memory_limit_bytes else total_bytes()
-    MEMORY.set_limit(budget_bytes, max(budget_bytes, hard_bytes))
+    hard_bytes = max(budget_bytes, hard_bytes)
+    MEMORY.set_limit(min(budget_bytes, budget_within(hard_bytes)), hard_bytes)
     run_loop(_Stack(config, on_ready).run())
 
 

@@ -12,6 +12,10 @@ MEMORY_LIMIT_VARIABLE: Final = "ZEROSTATE_MEMORY_LIMIT"
 
 MIN_BYTES: Final = 300 * 10**6
 
+_BUDGET_RATIO: Final = 2 / 3
+"""The share of a limit above the minimum that is budgeted. The rest covers peaks that
+coincide, such as an explanation during a compaction."""
+
 _MB: Final = 10**6
 
 _log: Final = logging.getLogger(__name__)
@@ -55,3 +59,8 @@ def effective_limit_bytes(chosen_bytes: int | None, default_bytes: int) -> int:
             MIN_BYTES // _MB,
         )
     return max(limit_bytes, MIN_BYTES)
+
+
+def budget_within(limit_bytes: int) -> int:
+    """Return the largest budget whose peaks stay within a limit of at least `MIN_BYTES`."""
+    return MIN_BYTES + round((limit_bytes - MIN_BYTES) * _BUDGET_RATIO)

@@ -5,6 +5,7 @@ import pytest
 from zerostate._base.platform import memory
 from zerostate.errors import ConfigError
 from zerostate.stack.config.memory_limit import (
+    budget_within,
     effective_limit_bytes,
     parse_memory_limit,
 )
@@ -70,3 +71,10 @@ def test_limit_that_the_kernel_has_rounded_gives_no_warning(cgroups, caplog):
 
     assert effective_limit_bytes(300 * MB, 600 * MB) == 300 * MB
     assert not caplog.records
+
+
+@pytest.mark.parametrize(
+    ("limit_mb", "budget_mb"), [(300, 300), (600, 500), (750, 600)]
+)
+def test_budget_leaves_room_for_peaks(limit_mb, budget_mb):
+    assert budget_within(limit_mb * MB) == budget_mb * MB
