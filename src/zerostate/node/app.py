@@ -174,7 +174,7 @@ async def _serve(
             )
             supervise = layers.upkeep.run
             if config.local_workers:
-                local = LocalExecutor(config, layers.peers)
+                local = LocalExecutor(config, layers.peers, layers.spans.peer_names)
                 start_clean(nursery, supervise, "local executor", local.run)
                 await local.wait_started()
             await nursery.start(server.serve)

@@ -22,6 +22,7 @@ from zerostate.guild import EXECUTES
 from zerostate.ids import PeerId
 from zerostate.node.config import NodeConfig
 from zerostate.node.group.roster import MAX_NAME_CHARS
+from zerostate.node.peer_names import PeerNames
 from zerostate.node.task.proof import WITNESSES
 from zerostate.p2p import PeerNode
 from zerostate.p2p.background import RESTART_DELAY_S, open_background
@@ -83,9 +84,11 @@ class LocalExecutor:
         ConfigError: The child's settings are invalid, or cannot be written.
     """
 
-    def __init__(self, config: NodeConfig, peers: PeerNode) -> None:
+    def __init__(self, config: NodeConfig, peers: PeerNode, names: PeerNames) -> None:
         local = local_config(config, peers.peer_id)
         self._peers: Final = peers
+        self._names: Final = names
+        self._name: Final = local.service_name
         self._path: Final = local.data_dir / "node.json"
         self._attempted: Final = trio.Event()
         text = local.model_dump_json(exclude_defaults=True)
@@ -120,6 +123,7 @@ class LocalExecutor:
 
     async def _stay_connected(self, peer_id: PeerId, address: str) -> None:
         self._peers.access.local_peer = peer_id
+        self._names.local = {peer_id: self._name}
         self._peers.trust(peer_id)
         while True:
             try:

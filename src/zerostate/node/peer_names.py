@@ -12,14 +12,17 @@ class PeerNames:
 
     Attributes:
         members: Returns the names in the current roster.
+        local: The name of the local executor, which is in no roster and may return no spans.
     """
 
     def __init__(self, claimed: Mapping[PeerId, str]) -> None:
         self._claimed: Final = claimed
         self.members: Callable[[], Mapping[PeerId, str]] = dict
+        self.local: Mapping[PeerId, str] = {}
 
     def name_of(self, peer_id: PeerId) -> str | None:
-        return self.members().get(peer_id) or self._claimed.get(peer_id)
+        known = self.members().get(peer_id) or self.local.get(peer_id)
+        return known or self._claimed.get(peer_id)
 
     def all(self) -> dict[PeerId, str]:
-        return {**self._claimed, **self.members()}
+        return {**self._claimed, **self.local, **self.members()}
