@@ -97,6 +97,10 @@ class ReadAhead(Generic[_Result]):
 
         If it `waits`, it keeps to the limit, and stops at the first failed task.
         """
+        if not self._has_ended:
+            _logger.warning(
+                "running a job's unread inputs; call Client.cancel() to skip them"
+            )
         while not self._has_ended:
             if waits and (oldest := self._blocking_future()):
                 wait([oldest])
