@@ -11,11 +11,9 @@ from zerostate.execution.manifest import (
     MAX_WALL_S,
     MIN_MEMORY_BYTES,
 )
+from zerostate.execution.priority import MAX_NICE
 
 MAX_WORKERS: Final = 64
-
-MAX_NICE: Final = 19
-"""The lowest priority in Linux."""
 
 MIN_TIMEOUT_S: Final = 0.1
 """Minimum for the worker timeouts; a worker cannot respond faster."""

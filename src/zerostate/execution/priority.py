@@ -6,6 +6,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+MAX_NICE: Final = 19
+"""The lowest priority in Linux."""
+
 AUTOGROUP: Final = Path("/proc/self/autogroup")
 
 AUTOGROUP_INTERVAL_S: Final = 0.1

@@ -13,7 +13,6 @@ from zerostate.evidence.identity import parse_peer_id
 from zerostate.execution.config import (
     DEFAULT_TASK_WALL_S,
     MAX_COMPILE_TIMEOUT_S,
-    MAX_NICE,
     MAX_WORKERS,
     MIN_TASK_WALL_S,
     MIN_TIMEOUT_S,
@@ -21,6 +20,7 @@ from zerostate.execution.config import (
 from zerostate.execution.frames import MAX_INPUT_BYTES, MAX_MODULE_BYTES
 from zerostate.execution.manifest import MAX_MEMORY_BYTES, MAX_WALL_S, MIN_MEMORY_BYTES
 from zerostate.execution.manifest_constants import SEED_CAPABILITY
+from zerostate.execution.priority import MAX_NICE
 from zerostate.guild import GuildConfig
 from zerostate.guild.config import MAX_HEARTBEAT_INTERVAL_S
 from zerostate.guild.membership import EXECUTES, MAX_CAPABILITIES
