@@ -1,6 +1,5 @@
 """The input files of a job, and its output directory with the journal for resumption."""
 
-import fcntl
 import json
 import os
 import shutil
@@ -10,6 +9,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import BinaryIO, Final, final
 
+from zerostate._base.platform.files import lock
 from zerostate.errors import ConfigError, InputFileError, OutputError
 from zerostate.jobs.reports import archived_output, unconfirmed_payments
 from zerostate.jobs.runner import Attempt, new_job_id
@@ -460,7 +460,7 @@ def open_job_directory(directory: Path, fingerprint: str) -> Iterator[JobDirecto
                     " specify a new or empty directory"
                 )
             journal = stack.enter_context(path.open("a+b"))
-            fcntl.flock(journal, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock(journal.fileno())
             journal.seek(0)
             opened = JobDirectory(directory, journal, fingerprint)
         except BlockingIOError as exc:
