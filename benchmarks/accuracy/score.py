@@ -28,7 +28,7 @@ from benchmarks.accuracy.tables import (
     score_table,
 )
 from zerostate.errors import ZeroStateError
-from zerostate.trace_analysis.incidents.decisions import LOGGER, RULES
+from zerostate.trace_analysis.incidents.shared.decisions import LOGGER, RULES
 
 MAX_DEFAULT_JOBS = 4
 """Each process holds a recording and a stack in memory."""

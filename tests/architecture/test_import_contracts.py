@@ -22,6 +22,10 @@ VIOLATIONS = {
         "stack.store.segments.format",
         "zerostate.stack.store.segments.read",
     ),
+    "the stages of incidents are layered": (
+        "trace_analysis.incidents.measure",
+        "zerostate.trace_analysis.incidents.search",
+    ),
     "the stack does not import the network": ("stack", "zerostate.guild"),
     "the network does not import the stack": ("execution", "zerostate.stack"),
     "execution and payment do not import networking code": ("payment", "zerostate.p2p"),

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from zerostate.trace_analysis.incidents import thresholds
+from zerostate.trace_analysis.incidents.shared import thresholds
 
 UNITS = {"DAY_S"}
 """The constants of the module that are not thresholds."""

@@ -24,8 +24,8 @@ from zerostate.stack.store.capabilities import period_sample
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.queries.span_samples import SqlSamples
 from zerostate.stack.triage.store import TriageStore
-from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.incidents.measure import statement_counts
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
 
 DAY_S = 86_400
 BOOKS = "SELECT title FROM books WHERE id = ?"

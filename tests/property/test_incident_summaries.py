@@ -4,7 +4,7 @@ from hypothesis import example, given, seed
 from hypothesis import strategies as st
 
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
-from zerostate.trace_analysis.incidents.sentences import summary_of
+from zerostate.trace_analysis.incidents.impact.sentences import summary_of
 
 _HARM = "About 1,000,000 requests failed, and 1,000,000 were slow. "
 

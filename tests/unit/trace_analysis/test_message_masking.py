@@ -3,7 +3,7 @@ import pytest
 from kit.export.secret_samples import HARMLESS, SECRETS
 from zerostate._base.redaction.messages import without_secrets
 from zerostate.trace_analysis.incidents.measure.spans import _first_line
-from zerostate.trace_analysis.incidents.wording.facts import shorten, shorten_error
+from zerostate.trace_analysis.incidents.shared.facts import shorten, shorten_error
 
 
 @pytest.mark.parametrize(

@@ -367,7 +367,7 @@ def _log_decisions() -> None:
     import logging
 
     from zerostate._base.control_characters import EscapingFormatter
-    from zerostate.trace_analysis.incidents.decisions import LOGGER
+    from zerostate.trace_analysis.incidents.shared.decisions import LOGGER
 
     LOGGER.setLevel(logging.DEBUG)
     # Without a handler, Python writes only warnings.

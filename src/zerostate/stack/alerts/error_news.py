@@ -16,7 +16,7 @@ from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader
-from zerostate.trace_analysis.incidents.incident import short_hash
+from zerostate.trace_analysis.incidents.lifecycle.incident import short_hash
 from zerostate.units import NS_PER_S
 
 HOLD_NS: Final = 45 * NS_PER_S

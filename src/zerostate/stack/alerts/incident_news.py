@@ -38,7 +38,7 @@ from zerostate.trace_analysis.incidents.lifecycle.rounds import (
     Kind,
     Record,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.service_directory import ServiceDirectory
 from zerostate.units import NS_PER_S
 

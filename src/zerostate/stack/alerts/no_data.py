@@ -21,7 +21,7 @@ from zerostate.stack.alerts.notifications import (
 )
 from zerostate.stack.alerts.states import Alert, State
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.trace_analysis.incidents.incident import short_hash
+from zerostate.trace_analysis.incidents.lifecycle.incident import short_hash
 from zerostate.trace_analysis.incidents.lifecycle.rounds import UNCONFIRMED_S
 from zerostate.units import NS_PER_S
 

@@ -6,7 +6,7 @@ from typing import Final
 from zerostate.stack.api.prometheus.exposition import counter, unsuffixed
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.trace_analysis.incidents.detector.records import Status
-from zerostate.trace_analysis.incidents.wording.facts import listed
+from zerostate.trace_analysis.incidents.shared.facts import listed
 from zerostate.units import NS_PER_S
 
 MAX_LAG_S: Final = 120

@@ -44,6 +44,12 @@ from zerostate.trace_analysis.conventions import (
     UNKNOWN_SERVICE,
 )
 from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.measure.saturation import (
+    Meters,
+    Reading,
+    Source,
+)
+from zerostate.trace_analysis.incidents.measure.selectors import identity_of
 from zerostate.trace_analysis.incidents.measure.spans import (
     ORIGIN_KEYS,
     Origin,
@@ -52,9 +58,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
 from zerostate.trace_analysis.incidents.reasons.case import Case, LogChange, SpanDetail
 from zerostate.trace_analysis.incidents.reasons.logs import is_new_action
 from zerostate.trace_analysis.incidents.reasons.sources import reasons_of
-from zerostate.trace_analysis.incidents.saturation import Meters, Reading, Source
-from zerostate.trace_analysis.incidents.selectors import identity_of
-from zerostate.trace_analysis.incidents.thresholds import ONSET_S
+from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S
 from zerostate.trace_analysis.metric_conventions import (
     CADVISOR_LABELS,
     CADVISOR_PREFIX,

@@ -18,7 +18,7 @@ from zerostate.stack.store.model.log_severity import is_warning_text
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
-from zerostate.trace_analysis.incidents import selectors
+from zerostate.trace_analysis.incidents.measure import selectors
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.incidents.measure.statistics import rate_evidence
 from zerostate.trace_analysis.incidents.reasons.case import LogChange

@@ -15,7 +15,7 @@ from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.queries.span_samples import Converted, joined
 from zerostate.trace_analysis.incidents.measure.spans import Spans
 from zerostate.trace_analysis.incidents.measure.statement_counts import StatementCounts
-from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
+from zerostate.trace_analysis.incidents.shared.thresholds import MAX_REQUEST_S
 from zerostate.units import NS_PER_S
 
 _MAX_PENDING_SPANS: Final = 200_000

@@ -12,7 +12,7 @@ from zerostate.stack.derived.limits import MAX_UNSAMPLED_SPANS, Retention
 from zerostate.stack.derived.presence import Presence
 from zerostate.stack.derived.records import DamagedError
 from zerostate.stack.derived.sources import Sources
-from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.units import NS_PER_S
 
 

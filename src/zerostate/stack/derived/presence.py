@@ -15,7 +15,7 @@ from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
-from zerostate.trace_analysis.incidents.thresholds import DAY_S
+from zerostate.trace_analysis.incidents.shared.thresholds import DAY_S
 from zerostate.trace_analysis.service_directory import Lifetime, ServiceDirectory
 from zerostate.trace_analysis.service_names import service_names
 from zerostate.units import NS_PER_MS

@@ -22,20 +22,20 @@ import numpy as np
 
 from zerostate.errors import StoreCorruptError
 from zerostate.stack.derived.schemas import ConcurrentChanges
-from zerostate.trace_analysis.incidents import episodes
-from zerostate.trace_analysis.incidents.blame import Mechanism
-from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector import records as detector
 from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.episodes import episode
+from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.grouping.affected import Impact
 from zerostate.trace_analysis.incidents.holds.situation import Signs
-from zerostate.trace_analysis.incidents.incident import Severity
 from zerostate.trace_analysis.incidents.lifecycle import rounds
+from zerostate.trace_analysis.incidents.lifecycle.incident import Severity
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Origin
 from zerostate.trace_analysis.incidents.measure.summaries import CELL, MESSAGE, Summary
-from zerostate.trace_analysis.incidents.tracks import Effect, Track
-from zerostate.trace_analysis.incidents.wording.facts import Fact
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.shared.facts import Fact
 
 FORMAT_VERSION: Final = 7
 
@@ -340,11 +340,11 @@ PARTS: Final[dict[type, type]] = {
     detector.Progress: _Progress,
     detector.Query: _Query,
     detector.Reason: _Reason,
-    episodes.Cause: _Cause,
+    episode.Cause: _Cause,
     Impact: _Impact,
-    episodes.Example: _Example,
+    episode.Example: _Example,
     Chart: _Chart,
-    episodes.Episode: _Episode,
+    episode.Episode: _Episode,
     Hold: _Hold,
     Signs: _Signs,
     Severity: _Severity,

@@ -15,12 +15,12 @@ from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
-from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
+from zerostate.trace_analysis.incidents.measure.network_tasks import charges_with_tasks
 from zerostate.trace_analysis.incidents.measure.spans import Spans, roots
 from zerostate.trace_analysis.incidents.measure.summaries import with_shared_operations
-from zerostate.trace_analysis.incidents.network.tasks import charges_with_tasks
-from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.thresholds import MAX_REQUEST_S
 from zerostate.units import NS_PER_S
 
 MARGIN_S: Final = 10

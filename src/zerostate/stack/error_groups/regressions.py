@@ -6,7 +6,7 @@ from typing import Final
 
 from zerostate.stack.derived.presence import Presence
 from zerostate.stack.error_groups.table import Occurrences
-from zerostate.trace_analysis.incidents.thresholds import DAY_S
+from zerostate.trace_analysis.incidents.shared.thresholds import DAY_S
 from zerostate.units import NS_PER_S
 
 _RUNNING_S: Final = 1_800

@@ -21,8 +21,8 @@ from zerostate.stack.store.model.standard_spans import standard_span
 from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.incidents.attribution import Attribution, attribute
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Spans, keys_of
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.reasons.attributes import plain_value
-from zerostate.trace_analysis.incidents.tracks import Effect
 from zerostate.trace_analysis.requests.roles import operation_name
 
 _MIN_SHARE: Final = 0.5

@@ -6,8 +6,8 @@ from typing import Final
 from zerostate.stack.incidents.tracker import Results
 from zerostate.stack.triage.store import Entry, Section, TriageStore
 from zerostate.trace_analysis.incidents.detector.records import track_hash
-from zerostate.trace_analysis.incidents.incident import Incident
-from zerostate.trace_analysis.incidents.thresholds import ONSET_S
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
+from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S
 from zerostate.trace_analysis.service_names import denotes
 from zerostate.units import NS_PER_S
 

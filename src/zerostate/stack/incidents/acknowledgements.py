@@ -7,7 +7,7 @@ from zerostate.clock import Clock
 from zerostate.stack.incidents.schemas import Acknowledgement
 from zerostate.stack.triage.store import Entry, Section, TriageStore
 from zerostate.trace_analysis.incidents.detector.records import Status
-from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
 from zerostate.units import NS_PER_S
 

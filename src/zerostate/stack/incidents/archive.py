@@ -20,7 +20,7 @@ from zerostate.trace_analysis.incidents.measure.messages import (
     with_queue_cells,
 )
 from zerostate.trace_analysis.incidents.measure.summaries import Summary
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     LOOKBACK_STEPS,
     RESOLUTIONS_S,
     STEP_S,

@@ -8,10 +8,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change
-from zerostate.trace_analysis.incidents.episodes import Episode
-from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.episodes.charts import Chart
+from zerostate.trace_analysis.incidents.episodes.episode import Episode
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Series
 from zerostate.trace_analysis.service_directory import ServiceDirectory
 

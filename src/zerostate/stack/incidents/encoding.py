@@ -6,17 +6,17 @@ from zerostate.stack.comparison.evidence import reason_json
 from zerostate.stack.comparison.schemas import ExampleSpan
 from zerostate.stack.incidents import schemas
 from zerostate.stack.selection.incident_queries import affected_traces
-from zerostate.trace_analysis.incidents.brief import Line, brief_of
-from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
-from zerostate.trace_analysis.incidents.episodes import Example
+from zerostate.trace_analysis.incidents.episodes.charts import Chart
+from zerostate.trace_analysis.incidents.episodes.episode import Example
 from zerostate.trace_analysis.incidents.grouping.affected import Impact
-from zerostate.trace_analysis.incidents.holds import stalls
-from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.lifecycle import stalls
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
-from zerostate.trace_analysis.incidents.narration import narrate
-from zerostate.trace_analysis.incidents.titles import change_title, title_of
-from zerostate.trace_analysis.incidents.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.wording.brief import Line, brief_of
+from zerostate.trace_analysis.incidents.wording.narration import narrate
+from zerostate.trace_analysis.incidents.wording.titles import change_title, title_of
 from zerostate.trace_analysis.requests.roles import is_health_check
 from zerostate.units import NS_PER_MS, NS_PER_S
 

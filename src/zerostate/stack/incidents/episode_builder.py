@@ -13,18 +13,27 @@ from zerostate.errors import ZeroStateError
 from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.incidents.detector.records import Change, Reason
-from zerostate.trace_analysis.incidents.developments import is_timeless
-from zerostate.trace_analysis.incidents.episodes import Episode, explain_symptoms
-from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.episodes.developments import is_timeless
+from zerostate.trace_analysis.incidents.episodes.episode import (
+    Episode,
+    explain_symptoms,
+)
+from zerostate.trace_analysis.incidents.episodes.outlines import (
+    hanging_episode,
+    unfinished,
+)
+from zerostate.trace_analysis.incidents.episodes.revisions import (
+    merge_releases,
+    with_reasons,
+)
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, symptoms
 from zerostate.trace_analysis.incidents.measure.charges import Charges
+from zerostate.trace_analysis.incidents.measure.saturation import Meters, Periods
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.outlines import hanging_episode, unfinished
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.revisions import merge_releases, with_reasons
-from zerostate.trace_analysis.incidents.saturation import Meters, Periods
-from zerostate.trace_analysis.incidents.symptoms import Symptom, symptoms
-from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S
-from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.thresholds import AFTERMATH_S
 
 _MAX_CASES: Final = 10
 """Of more episodes at once, only the largest get reasons."""

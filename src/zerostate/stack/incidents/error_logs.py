@@ -15,7 +15,8 @@ from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.logs import StoredLog
 from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
 from zerostate.trace_analysis.incidents.detector.records import Change
-from zerostate.trace_analysis.incidents.episodes import Episode, Example
+from zerostate.trace_analysis.incidents.episodes.episode import Episode, Example
+from zerostate.trace_analysis.incidents.episodes.outlines import outline
 from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Origin
@@ -24,9 +25,8 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     Summary,
     merge_cells,
 )
-from zerostate.trace_analysis.incidents.outlines import outline
 from zerostate.trace_analysis.incidents.reasons.logs import logged_exception
-from zerostate.trace_analysis.incidents.thresholds import STEP_S
+from zerostate.trace_analysis.incidents.shared.thresholds import STEP_S
 from zerostate.units import NS_PER_S
 
 _MAX_RECORDS: Final = 2_000

@@ -29,13 +29,14 @@ from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.incidents.tracker import IncidentTracker, Results
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
-from zerostate.trace_analysis.incidents import decision_log, decisions
 from zerostate.trace_analysis.incidents.detector.progress import with_acceptance
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.detector.replay import Replay
-from zerostate.trace_analysis.incidents.isolation import Problems
-from zerostate.trace_analysis.incidents.thresholds import MAX_IDLE_S
-from zerostate.trace_analysis.incidents.windows import clusters
+from zerostate.trace_analysis.incidents.impact.windows import clusters
+from zerostate.trace_analysis.incidents.shared import decisions
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.thresholds import MAX_IDLE_S
+from zerostate.trace_analysis.incidents.wording import decision_log
 
 _UPKEEP_INTERVAL_S: Final = 60
 

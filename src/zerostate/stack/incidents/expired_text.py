@@ -6,18 +6,18 @@ from dataclasses import replace
 from typing import Final, final
 
 from zerostate.stack.incidents.summariser import Summariser
-from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import (
     Change,
     Status,
     track_hash,
 )
-from zerostate.trace_analysis.incidents.episodes import Cause, Episode, Example
-from zerostate.trace_analysis.incidents.incident import short_hash
+from zerostate.trace_analysis.incidents.episodes.charts import Chart
+from zerostate.trace_analysis.incidents.episodes.episode import Cause, Episode, Example
+from zerostate.trace_analysis.incidents.episodes.mechanisms import STATES
+from zerostate.trace_analysis.incidents.lifecycle.incident import short_hash
 from zerostate.trace_analysis.incidents.measure.charges import Series
-from zerostate.trace_analysis.incidents.mechanisms import STATES
-from zerostate.trace_analysis.incidents.tracks import Effect, Track
-from zerostate.trace_analysis.incidents.wording.facts import fact
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.shared.facts import fact
 
 _KEPT_FIELDS: Final = (
     *("environment", "subsystem", "start_s", "end_s", "alarm_s", "known_s", "effect"),

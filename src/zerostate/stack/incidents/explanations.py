@@ -20,12 +20,17 @@ from zerostate.stack.incidents.error_logs import log_episode
 from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.summariser import Summariser
 from zerostate.stack.incidents.volumes import Volumes
-from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
-from zerostate.trace_analysis.incidents.episodes import Episode
-from zerostate.trace_analysis.incidents.holds.excuses import excused
-from zerostate.trace_analysis.incidents.incident import Incident
-from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.episodes.charts import Chart
+from zerostate.trace_analysis.incidents.episodes.episode import Episode
+from zerostate.trace_analysis.incidents.episodes.outlines import (
+    chart_of,
+    chart_step_s,
+    outline,
+)
+from zerostate.trace_analysis.incidents.impact.windows import clusters, window_s
+from zerostate.trace_analysis.incidents.lifecycle.excuses import excused
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.present import (
     latest_period,
     up_to_date,
@@ -40,14 +45,13 @@ from zerostate.trace_analysis.incidents.lifecycle.remainders import (
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
-from zerostate.trace_analysis.incidents.outlines import chart_of, chart_step_s, outline
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     BASELINE_S,
     EXPORT_DELAY_S,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect
-from zerostate.trace_analysis.incidents.windows import clusters, window_s
 
 _LATEST: Final = "+latest"
 """The suffix of the key under which the last minutes of a cluster are stored."""

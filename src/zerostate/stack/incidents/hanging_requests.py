@@ -17,7 +17,7 @@ from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
 from zerostate.trace_analysis.incidents.measure.spans import find
 from zerostate.trace_analysis.incidents.measure.summaries import Summary, summarise
-from zerostate.trace_analysis.incidents.thresholds import STEP_S
+from zerostate.trace_analysis.incidents.shared.thresholds import STEP_S
 from zerostate.units import NS_PER_S
 
 _MIN_RUNNING_S: Final = 30

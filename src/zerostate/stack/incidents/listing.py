@@ -32,15 +32,19 @@ from zerostate.stack.incidents.tracker import Results
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.stack.triage.store import TriageStore
-from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
+from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.holds import spans_missing
 from zerostate.trace_analysis.incidents.holds.situation import PAST_S
-from zerostate.trace_analysis.incidents.incident import Incident, short_hash
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident, short_hash
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
-from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, DAY_S, MAX_IDLE_S
-from zerostate.trace_analysis.incidents.tracks import Effect
-from zerostate.trace_analysis.incidents.wording.facts import listed
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.facts import listed
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    AFTERMATH_S,
+    DAY_S,
+    MAX_IDLE_S,
+)
 from zerostate.trace_analysis.service_names import denotes
 from zerostate.units import NS_PER_S
 

@@ -13,7 +13,7 @@ from zerostate.stack.derived.presence import (
 from zerostate.stack.incidents.stopped_environments import NO_DATA_S
 from zerostate.stack.store import Reader
 from zerostate.stack.task_network.network.idle import are_healthy_peers
-from zerostate.trace_analysis.incidents.wording.facts import format_length
+from zerostate.trace_analysis.incidents.shared.facts import format_length
 from zerostate.units import NS_PER_S
 
 

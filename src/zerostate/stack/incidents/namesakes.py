@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from typing import Final, final
 
 from zerostate.trace_analysis.incidents.measure.spans import Origin
-from zerostate.trace_analysis.incidents.wording.facts import listed
+from zerostate.trace_analysis.incidents.shared.facts import listed
 from zerostate.trace_analysis.service_names import selects
 
 _REMEMBERED_S: Final = 3_600

@@ -26,9 +26,13 @@ from zerostate.trace_analysis.incidents.holds.situation import (
     Signs,
     Situation,
 )
-from zerostate.trace_analysis.incidents.isolation import Problems
-from zerostate.trace_analysis.incidents.thresholds import DAY_S, EXPLAINED_S, STEP_S
-from zerostate.trace_analysis.incidents.tracks import Effect, Observer, Track
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Observer, Track
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    DAY_S,
+    EXPLAINED_S,
+    STEP_S,
+)
 
 _MAX_JUDGED_S: Final = 3 * DAY_S
 """After this time, no rule learns anything new about a change, and its holds only lapse."""

@@ -19,11 +19,11 @@ from zerostate.stack.incidents.error_logs import summarise_errors
 from zerostate.stack.incidents.hanging_requests import HangingRequests
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.incidents.detector.replay import Position
-from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.incidents.measure.charges import Charges
 from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
 from zerostate.trace_analysis.incidents.measure.summaries import Summary, summarise
-from zerostate.trace_analysis.incidents.thresholds import MAX_REQUEST_S
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.thresholds import MAX_REQUEST_S
 
 _STALE: Final = -1
 

@@ -12,12 +12,12 @@ from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.explanations import StoredExplanations
 from zerostate.stack.incidents.stored_holds import StoredHolds
 from zerostate.stack.incidents.summariser import Summariser
-from zerostate.trace_analysis.incidents.charts import Chart
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
-from zerostate.trace_analysis.incidents.holds import stalls
-from zerostate.trace_analysis.incidents.incident import Incident
-from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.episodes.charts import Chart
+from zerostate.trace_analysis.incidents.lifecycle import stalls
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record, Round
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

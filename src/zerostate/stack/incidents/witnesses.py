@@ -8,11 +8,15 @@ from zerostate.stack.derived.feed import RECENT_S
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.summariser import Summariser
 from zerostate.stack.store import LogQuery
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.holds.situation import Signs
-from zerostate.trace_analysis.incidents.thresholds import MAX_IDLE_S, QUIET_S, SIGNS_S
-from zerostate.trace_analysis.incidents.wording.facts import define
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import define
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    MAX_IDLE_S,
+    QUIET_S,
+    SIGNS_S,
+)
 from zerostate.units import NS_PER_S
 
 _MAX_PAUSE_S: Final = 3_600

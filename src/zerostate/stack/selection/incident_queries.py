@@ -17,9 +17,9 @@ from zerostate.stack.selection.request_queries import (
 )
 from zerostate.stack.selection.schemas import AffectedTraces
 from zerostate.trace_analysis.incidents.grouping.affected import MAX_TRACES, Impact
-from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect
+from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
 from zerostate.trace_analysis.query_text import any_of
 from zerostate.units import NS_PER_S
 

@@ -8,40 +8,40 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.blame import Blame, periods_of
 from zerostate.trace_analysis.incidents.detector.records import Reason
-from zerostate.trace_analysis.incidents.episodes import Cause, Example, kind_of
-from zerostate.trace_analysis.incidents.impact import Loss, by_subsystem
-from zerostate.trace_analysis.incidents.log_templates import (
-    Deviation,
-    Log,
-    deviations,
-    templates_by_request,
-)
-from zerostate.trace_analysis.incidents.measure.charges import Charges, Series, Signal
-from zerostate.trace_analysis.incidents.measure.forest import charges_of
-from zerostate.trace_analysis.incidents.measure.scales import Scale
-from zerostate.trace_analysis.incidents.measure.spans import Array, Spans, find, roots
-from zerostate.trace_analysis.incidents.measure.statistics import evidence, median
-from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.revisions import causes_named_by
-from zerostate.trace_analysis.incidents.saturation import Meters
-from zerostate.trace_analysis.incidents.search.cover import search
-from zerostate.trace_analysis.incidents.sentences import describe
-from zerostate.trace_analysis.incidents.symptoms import (
+from zerostate.trace_analysis.incidents.episodes.episode import Cause, Example, kind_of
+from zerostate.trace_analysis.incidents.episodes.revisions import causes_named_by
+from zerostate.trace_analysis.incidents.impact.losses import Loss, by_subsystem
+from zerostate.trace_analysis.incidents.impact.sentences import describe
+from zerostate.trace_analysis.incidents.impact.symptoms import (
     Symptom,
     fails_with,
     label_of,
     measured,
 )
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.charges import Charges, Series, Signal
+from zerostate.trace_analysis.incidents.measure.forest import charges_of
+from zerostate.trace_analysis.incidents.measure.log_templates import (
+    Deviation,
+    Log,
+    deviations,
+    templates_by_request,
+)
+from zerostate.trace_analysis.incidents.measure.saturation import Meters
+from zerostate.trace_analysis.incidents.measure.scales import Scale
+from zerostate.trace_analysis.incidents.measure.spans import Array, Spans, find, roots
+from zerostate.trace_analysis.incidents.measure.statistics import evidence, median
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.search.blame import Blame, periods_of
+from zerostate.trace_analysis.incidents.search.cover import search
+from zerostate.trace_analysis.incidents.shared.facts import fact
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     LONG_WAIT_S,
     MIN_HARM_S,
     MIN_SHARE,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect
-from zerostate.trace_analysis.incidents.wording.facts import fact
 
 MAX_CAUSES: Final = 10
 MIN_EVIDENCE: Final = 5.0

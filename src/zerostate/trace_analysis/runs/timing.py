@@ -18,7 +18,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     span_keys,
 )
 from zerostate.trace_analysis.incidents.measure.statistics import is_increase, median
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,
     MIN_REQUEST_SLOWDOWN,
 )

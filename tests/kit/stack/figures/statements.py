@@ -9,7 +9,7 @@ import re
 from string import Formatter
 from typing import NamedTuple
 
-from zerostate.trace_analysis.incidents.wording.templates import TEMPLATES
+from zerostate.trace_analysis.incidents.shared.templates import TEMPLATES
 
 _NUMBER = r"\d+(?:,\d{3})*(?:\.\d+)?"
 _MINUTES = r"\d+ min(?: \d+ s\b)?"

@@ -8,7 +8,7 @@ from kit.stack.recording import Recording
 from kit.stack.traffic import during
 from unit.stack.alerts.test_transitions import _INCIDENTS, _annotations, _run
 from zerostate.stack.alerts.notifications import INCIDENT
-from zerostate.trace_analysis.incidents.holds import stalls
+from zerostate.trace_analysis.incidents.lifecycle import stalls
 
 
 async def _play(stack, spans, *times_s):

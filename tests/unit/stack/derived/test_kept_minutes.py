@@ -10,7 +10,7 @@ from kit.stack.spans import T0_NS
 from kit.stack.temp_store import async_temporary_store
 from zerostate._base import caches
 from zerostate.stack.derived.span_reader import SpanReader
-from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
 
 T0_S = T0_NS // 10**9
 MINUTE = T0_S // 60

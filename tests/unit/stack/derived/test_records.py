@@ -22,8 +22,8 @@ from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.detector.replay import Position
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
 from zerostate.trace_analysis.incidents.measure.summaries import CELL, MESSAGE
-from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
-from zerostate.trace_analysis.incidents.wording.templates import TEMPLATES
+from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
+from zerostate.trace_analysis.incidents.shared.templates import TEMPLATES
 
 CLASSES = {
     "changes": Change,

@@ -11,7 +11,7 @@ from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import DurableStore, StoreBounds
 from zerostate.stack.store.queries import span_samples
-from zerostate.trace_analysis.incidents.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.units import NS_PER_S
 
 T0_S = T0_NS // NS_PER_S

@@ -11,7 +11,7 @@ from zerostate.stack.derived import span_reader
 from zerostate.stack.incidents import episode_builder
 from zerostate.trace_analysis.incidents.detector import detection
 from zerostate.trace_analysis.incidents.holds import rules
-from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
 
 
 def _evaluate():

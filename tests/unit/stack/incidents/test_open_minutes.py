@@ -11,7 +11,7 @@ from kit.stack.recording import MYSQL, Recording
 from zerostate.stack.derived import span_reader
 from zerostate.stack.incidents.archive import SummaryArchive
 from zerostate.stack.otlp import SpanKind
-from zerostate.trace_analysis.incidents.thresholds import STEP_S
+from zerostate.trace_analysis.incidents.shared.thresholds import STEP_S
 
 
 def _cells(spans, times_s):

@@ -12,7 +12,7 @@ from zerostate.stack.derived import span_reader
 from zerostate.stack.derived.database import Database
 from zerostate.stack.incidents import archive, error_logs
 from zerostate.stack.otlp import SpanKind
-from zerostate.trace_analysis.incidents.thresholds import RESOLUTIONS_S
+from zerostate.trace_analysis.incidents.shared.thresholds import RESOLUTIONS_S
 
 
 def _failing(times_s, *faults_s):

@@ -8,8 +8,8 @@ from kit.stack.recording import Recording
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import rules
 from zerostate.trace_analysis.incidents.holds.harm import Excuse
-from zerostate.trace_analysis.incidents.tracks import Effect
-from zerostate.trace_analysis.incidents.wording.facts import fact
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.facts import fact
 
 
 @pytest.mark.parametrize("free", ["GET /cart", "GET /item", "", None])

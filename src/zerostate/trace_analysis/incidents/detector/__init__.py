@@ -1,1 +1,1 @@
-"""The detection of changes in summaries, and their progress until they end."""
+"""Detection: the times at which latency, failures or traffic differ from their healthy past."""

@@ -5,18 +5,23 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.conventions import NETWORK_CHECKS
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.materiality import Suspicion
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import CELL, Summary
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import (
+    HIT,
+    Effect,
+    Track,
+    tracks_of,
+)
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_EVIDENCE,
     MIN_FAILED_CHECKS,
     QUIET_S,
     STEP_S,
 )
-from zerostate.trace_analysis.incidents.tracks import HIT, Effect, Track, tracks_of
 
 _ASSUMED_SUCCESSES: Final = 100
 """The size of the assumed baseline, against which a recovery is judged."""

@@ -11,8 +11,6 @@ from typing import Final, final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents import thresholds
-from zerostate.trace_analysis.incidents.decisions import requirement, rule
 from zerostate.trace_analysis.incidents.detector import checks, silences, traffic_loss
 from zerostate.trace_analysis.incidents.detector.alarms import Alarm, Test, alarms
 from zerostate.trace_analysis.incidents.detector.materiality import (
@@ -37,7 +35,7 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     Summary,
     concatenate,
 )
-from zerostate.trace_analysis.incidents.tracks import (
+from zerostate.trace_analysis.incidents.measure.tracks import (
     HIT,
     OUTCOMES,
     Effect,
@@ -47,6 +45,8 @@ from zerostate.trace_analysis.incidents.tracks import (
     min_rise,
     scale_of,
 )
+from zerostate.trace_analysis.incidents.shared import thresholds
+from zerostate.trace_analysis.incidents.shared.decisions import requirement, rule
 
 _BATCH_CELLS: Final = 20_000
 """Short tracks are first tested together, which takes a fraction of the time."""

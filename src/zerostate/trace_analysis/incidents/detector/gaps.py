@@ -6,7 +6,6 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents import thresholds
 from zerostate.trace_analysis.incidents.detector.records import Change, Status
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import (
@@ -14,7 +13,8 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     has_flag,
     last_starts_s,
 )
-from zerostate.trace_analysis.incidents.thresholds import LOOKBACK_STEPS, STEP_S
+from zerostate.trace_analysis.incidents.shared import thresholds
+from zerostate.trace_analysis.incidents.shared.thresholds import LOOKBACK_STEPS, STEP_S
 
 RECENT_STEPS: Final = 12
 _LATEST_STEPS: Final = 3

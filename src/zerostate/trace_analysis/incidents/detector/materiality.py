@@ -4,8 +4,6 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents import thresholds
-from zerostate.trace_analysis.incidents.decisions import requirement, rule
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.scales import LEVELS_PER_OCTAVE
 from zerostate.trace_analysis.incidents.measure.spans import Array
@@ -19,8 +17,10 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     has_flag,
     last_starts_s,
 )
-from zerostate.trace_analysis.incidents.thresholds import STEP_S
-from zerostate.trace_analysis.incidents.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.shared import thresholds
+from zerostate.trace_analysis.incidents.shared.decisions import requirement, rule
+from zerostate.trace_analysis.incidents.shared.thresholds import STEP_S
 
 _MIN_LOGGED: Final = 10
 """The fewest records of a new error, and the factor by which a known one must multiply.

@@ -6,9 +6,9 @@ from functools import cached_property
 
 from zerostate.trace_analysis.incidents.detector.records import Change, History
 from zerostate.trace_analysis.incidents.detector.traffic import Traffic
-from zerostate.trace_analysis.incidents.isolation import Problems
 from zerostate.trace_analysis.incidents.measure.summaries import Summary
-from zerostate.trace_analysis.incidents.thresholds import LOOKBACK_STEPS
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.thresholds import LOOKBACK_STEPS
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents import thresholds
 from zerostate.trace_analysis.incidents.detector.materiality import Suspicion
 from zerostate.trace_analysis.incidents.detector.period import Period
 from zerostate.trace_analysis.incidents.detector.records import (
@@ -29,7 +28,8 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     last_starts_s,
     merge_cells,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect, min_rise, scale_of
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, min_rise, scale_of
+from zerostate.trace_analysis.incidents.shared import thresholds
 
 
 def abnormal_of(

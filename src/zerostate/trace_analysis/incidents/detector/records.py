@@ -9,8 +9,8 @@ from typing import Final, NamedTuple, Protocol, Self
 from zerostate._base.caches import memoise
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.summaries import Summary
-from zerostate.trace_analysis.incidents.tracks import Track
-from zerostate.trace_analysis.incidents.wording.facts import Fact, Statement, fact
+from zerostate.trace_analysis.incidents.measure.tracks import Track
+from zerostate.trace_analysis.incidents.shared.facts import Fact, Statement, fact
 
 IGNORED: Final = 255
 """The limit of a series whose observations say nothing about a change."""

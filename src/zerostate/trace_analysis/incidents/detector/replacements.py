@@ -20,8 +20,8 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     has_flag,
     last_starts_s,
 )
-from zerostate.trace_analysis.incidents.thresholds import BASELINE_STEPS, QUIET_S
-from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.thresholds import BASELINE_STEPS, QUIET_S
 
 _MIN_RESPONSES: Final = 20
 """A load balancer that still uses an address rarely skips it this many times in a row."""

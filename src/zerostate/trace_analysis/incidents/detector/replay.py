@@ -12,14 +12,14 @@ from zerostate.trace_analysis.incidents.detector.records import (
     Change,
     History,
 )
-from zerostate.trace_analysis.incidents.isolation import Problems
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import OUTCOMES
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     EXPORT_DELAY_S,
     LOOKBACK_STEPS,
     RESOLUTIONS_S,
     STEP_S,
 )
-from zerostate.trace_analysis.incidents.tracks import OUTCOMES
 
 Interval: TypeAlias = tuple[float, float]
 

@@ -8,8 +8,6 @@ from itertools import groupby
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents import thresholds
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.gaps import (
     Gap,
     may_be_missed_run,
@@ -24,7 +22,9 @@ from zerostate.trace_analysis.incidents.detector.records import Change, Progress
 from zerostate.trace_analysis.incidents.detector.traffic import silence_track
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import last_starts_s
-from zerostate.trace_analysis.incidents.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.shared import thresholds
+from zerostate.trace_analysis.incidents.shared.decisions import rule
 
 
 def advance(changes: Sequence[Change], period: Period) -> list[Change]:

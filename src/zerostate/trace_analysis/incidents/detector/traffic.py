@@ -18,7 +18,7 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     Summary,
     has_flag,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 from zerostate.trace_analysis.requests.roles import is_health_check
 
 _PRODUCTION: Final = re.compile(

@@ -1,1 +1,1 @@
-"""The grouping of symptoms by their cause."""
+"""Grouping: which slow and failed requests belong to one fault, and when it began and ended."""

@@ -8,20 +8,20 @@ from typing import Final, NamedTuple, final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.traffic import is_probe
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.measure.user_requests import UserRequests
-from zerostate.trace_analysis.incidents.symptoms import Symptom
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     EXPORT_DELAY_S,
     MIN_AFFECTED,
     ONSET_S,
     STEP_S,
 )
-from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect
 
 MAX_TRACES: Final = 200
 """A query for this many trace ids fits into the URL that a reverse proxy accepts."""

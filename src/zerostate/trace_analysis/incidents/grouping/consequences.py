@@ -4,14 +4,18 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
 
-from zerostate.trace_analysis.incidents.blame import Mechanism
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
-from zerostate.trace_analysis.incidents.impact import is_similar
+from zerostate.trace_analysis.incidents.impact.losses import is_similar
+from zerostate.trace_analysis.incidents.impact.network_faults import (
+    is_of_network,
+    is_stall,
+)
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.network.faults import is_of_network, is_stall
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import DELAYS
+from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     LONG_WAIT_S,
     MIN_AFFECTED,
@@ -21,7 +25,6 @@ from zerostate.trace_analysis.incidents.thresholds import (
     QUIET_S,
     STALL_S,
 )
-from zerostate.trace_analysis.incidents.tracks import DELAYS
 
 _LEAD_S: Final = 3
 

@@ -5,20 +5,20 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final
 
-from zerostate.trace_analysis.incidents.blame import PLACES, Blame, Mechanism
 from zerostate.trace_analysis.incidents.grouping.periods import recovery_s
-from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.impact.losses import Loss
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, makes_more_calls
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.symptoms import Symptom, makes_more_calls
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.search.blame import PLACES, Blame, Mechanism
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     MIN_BASELINE,
     ONSET_S,
     QUIET_S,
     STALL_S,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect
 
 _TRIGGERS: Final = (Mechanism.DEPLOYMENT, Mechanism.CACHE_MISSES)
 

@@ -4,28 +4,29 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from zerostate.trace_analysis.incidents.blame import Blame, Mechanism
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.grouping.consequences import attach_consequences
 from zerostate.trace_analysis.incidents.grouping.group import Group
 from zerostate.trace_analysis.incidents.grouping.harmless import excuse_of
 from zerostate.trace_analysis.incidents.grouping.periods import (
     cut_into_periods,
 )
-from zerostate.trace_analysis.incidents.impact import (
+from zerostate.trace_analysis.incidents.impact.losses import (
     Loss,
     losses_of,
 )
-from zerostate.trace_analysis.incidents.measure.statistics import median
-from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.network.faults import (
+from zerostate.trace_analysis.incidents.impact.network_faults import (
     continues_fault,
     is_of_network,
 )
-from zerostate.trace_analysis.incidents.saturation import Meters
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
+from zerostate.trace_analysis.incidents.measure.saturation import Meters
+from zerostate.trace_analysis.incidents.measure.statistics import median
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES
+from zerostate.trace_analysis.incidents.search.blame import Blame, Mechanism
 from zerostate.trace_analysis.incidents.search.cover import search
-from zerostate.trace_analysis.incidents.symptoms import Symptom
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     MIN_HARM_S,
     MINOR_RATIO,
@@ -34,7 +35,6 @@ from zerostate.trace_analysis.incidents.thresholds import (
     RECURRENCE_S,
     STALL_S,
 )
-from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES
 
 
 def groups_of(

@@ -8,13 +8,13 @@ from typing import Final, Self
 import numpy as np
 
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
-from zerostate.trace_analysis.incidents.impact import Loss, typical_delay_s
+from zerostate.trace_analysis.incidents.impact.losses import Loss, typical_delay_s
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.spans import Array, find
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.symptoms import Symptom
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     HARM_RATIO,
     MIN_AFFECTED,

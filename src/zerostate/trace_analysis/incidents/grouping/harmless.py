@@ -5,13 +5,14 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.decisions import rule
-from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.impact.losses import Loss
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.symptoms import Symptom
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     MAX_WARM_UP_DELAY_S,
     MIN_AFFECTED,
@@ -21,7 +22,6 @@ from zerostate.trace_analysis.incidents.thresholds import (
     QUIET_S,
     WARM_UP_S,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect
 
 _MIN_GENERAL_SHARE: Final = 0.7
 """On a busy host, about half of the requests are abnormal at times."""

@@ -14,22 +14,23 @@ from typing import NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.incidents.grouping.harm import Harm
-from zerostate.trace_analysis.incidents.impact import (
+from zerostate.trace_analysis.incidents.impact.losses import (
     MAX_SPARED,
     Loss,
     is_similar,
     timeouts,
 )
+from zerostate.trace_analysis.incidents.impact.network_faults import (
+    faulty_parts,
+    is_of_network,
+)
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.network.faults import (
-    faulty_parts,
-    is_of_network,
-)
-from zerostate.trace_analysis.incidents.symptoms import Symptom
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     HARM_RATIO,
     MIN_AFFECTED,
@@ -38,7 +39,6 @@ from zerostate.trace_analysis.incidents.thresholds import (
     QUIET_S,
     STEP_S,
 )
-from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect
 
 
 def cut_into_periods(

@@ -1,1 +1,1 @@
-"""Holds: the rules against false alarms, each with a prediction and a limit."""
+"""Holds: the rules that keep a harmless change, such as a nightly pause, from being reported."""

@@ -4,14 +4,14 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.harm import Excuse
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.scales import LEVELS_PER_OCTAVE
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
-from zerostate.trace_analysis.incidents.thresholds import DAY_S
-from zerostate.trace_analysis.incidents.wording.facts import define
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import define
+from zerostate.trace_analysis.incidents.shared.thresholds import DAY_S
 
 _REASON: Final = define(
     "held_as_daily",

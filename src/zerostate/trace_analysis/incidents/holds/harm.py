@@ -9,11 +9,11 @@ import numpy as np
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,
     MIN_BASELINE_STEPS,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect
 
 
 class Stop(IntEnum):

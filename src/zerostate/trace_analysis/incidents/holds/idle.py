@@ -10,15 +10,15 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents import thresholds
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import totals
 from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
 from zerostate.trace_analysis.incidents.holds.situation import PAST_STEP_S, Situation
 from zerostate.trace_analysis.incidents.holds.surroundings import cells_of
 from zerostate.trace_analysis.incidents.measure.charges import Series
-from zerostate.trace_analysis.incidents.wording.facts import define
+from zerostate.trace_analysis.incidents.shared import thresholds
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import define
 
 _REASON: Final = define(
     "held_while_idle",

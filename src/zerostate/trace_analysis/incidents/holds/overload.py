@@ -5,8 +5,8 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.tracks import Effect
-from zerostate.trace_analysis.incidents.wording.facts import define
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.facts import define
 
 RULE: Final = "overload"
 

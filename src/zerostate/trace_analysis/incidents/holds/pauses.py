@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from typing import Final
 
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.activity import LONG_S, Forecast, Interval
 from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
@@ -13,12 +12,13 @@ from zerostate.trace_analysis.incidents.holds.situation import (
     PAST_STEP_S,
     Situation,
 )
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import define
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     DAY_S,
     MIN_AFFECTED,
     MIN_SERVICE_PRESENCE_S,
 )
-from zerostate.trace_analysis.incidents.wording.facts import define
 
 _RULE: Final = "usual_pause"
 

@@ -4,18 +4,18 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import Traffic, totals
 from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import Track
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import define
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
     DAY_S,
     EXPORT_DELAY_S,
 )
-from zerostate.trace_analysis.incidents.tracks import Track
-from zerostate.trace_analysis.incidents.wording.facts import define
 
 _REASON: Final = define(
     "held_as_renamed",

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from zerostate.trace_analysis.incidents.wording.facts import define
+from zerostate.trace_analysis.incidents.shared.facts import define
 
 _TEMPLATES: Final = {
     "held_as_batch": "It ran only jobs, for less than {limit_s:length} since a pause, so a batch may have"

@@ -18,10 +18,10 @@ from zerostate.trace_analysis.incidents.holds import (
 )
 from zerostate.trace_analysis.incidents.holds.harm import Excuse, limited
 from zerostate.trace_analysis.incidents.holds.situation import Situation
-from zerostate.trace_analysis.incidents.isolation import Problems
-from zerostate.trace_analysis.incidents.thresholds import ADOPTION_S
-from zerostate.trace_analysis.incidents.tracks import DELAYS, Effect
-from zerostate.trace_analysis.incidents.wording.facts import define
+from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
+from zerostate.trace_analysis.incidents.shared.facts import define
+from zerostate.trace_analysis.incidents.shared.isolation import Problems
+from zerostate.trace_analysis.incidents.shared.thresholds import ADOPTION_S
 
 _Judge: TypeAlias = Callable[[Situation], Excuse | Iterator[Excuse] | None]
 

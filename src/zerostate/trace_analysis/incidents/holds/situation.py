@@ -26,14 +26,14 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     has_flag,
     last_starts_s,
 )
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Observer
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_STEPS,
     DAY_S,
     MIN_AFFECTED,
     MIN_GAP_RATIO,
     RESOLUTIONS_S,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect, Observer
 
 PAST_STEP_S: Final = 600
 """The resolution at which earlier days are read."""

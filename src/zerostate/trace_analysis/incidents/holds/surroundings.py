@@ -16,7 +16,7 @@ from zerostate.trace_analysis.incidents.detector.traffic import (
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import Flag, has_flag
-from zerostate.trace_analysis.incidents.thresholds import BASELINE_STEPS
+from zerostate.trace_analysis.incidents.shared.thresholds import BASELINE_STEPS
 
 _EDGES: Final = (Signal.TRANSIT, Signal.RECEIPT)
 

@@ -2,13 +2,13 @@
 
 from typing import Final
 
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, SIGNS_S
-from zerostate.trace_analysis.incidents.wording.facts import define
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import define
+from zerostate.trace_analysis.incidents.shared.thresholds import BASELINE_S, SIGNS_S
 
 _REASON: Final = define(
     "held_as_unused",

@@ -1,1 +1,1 @@
-"""From episodes to incidents with a lasting identity and stored transitions."""
+"""Lifecycle: the assembly of episodes into incidents with a lasting id and stored transitions."""

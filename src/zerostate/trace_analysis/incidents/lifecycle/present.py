@@ -8,12 +8,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change
-from zerostate.trace_analysis.incidents.episodes import Episode
+from zerostate.trace_analysis.incidents.episodes.episode import Episode
+from zerostate.trace_analysis.incidents.episodes.outlines import outline
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.outlines import outline
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     DAY_S,
     EXPLAINED_REQUESTS,
@@ -23,7 +24,6 @@ from zerostate.trace_analysis.incidents.thresholds import (
     MIN_GAP_RATIO,
     QUIET_S,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect
 
 _MIN_LATEST_S: Final = 120
 _MAX_AGE_S: Final = 300

@@ -5,24 +5,28 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
-from zerostate.trace_analysis.incidents import thresholds
-from zerostate.trace_analysis.incidents.blame import Mechanism
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change
-from zerostate.trace_analysis.incidents.episodes import MAX_CAUSES, Episode
-from zerostate.trace_analysis.incidents.impact import is_similar
-from zerostate.trace_analysis.incidents.incident import IDLE_GAPS, Incident, short_hash
+from zerostate.trace_analysis.incidents.episodes.episode import MAX_CAUSES, Episode
+from zerostate.trace_analysis.incidents.episodes.revisions import combined
+from zerostate.trace_analysis.incidents.impact.losses import is_similar
+from zerostate.trace_analysis.incidents.lifecycle.incident import (
+    IDLE_GAPS,
+    Incident,
+    short_hash,
+)
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
-from zerostate.trace_analysis.incidents.network import tasks
-from zerostate.trace_analysis.incidents.revisions import combined
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure import network_tasks
+from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES, Effect
+from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.shared import thresholds
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     HARM_RATIO,
     ONSET_S,
     QUIET_S,
     STALL_S,
 )
-from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES, Effect
 
 _MAX_ESCALATION_S: Final = 1_800
 
@@ -152,7 +156,7 @@ def _continues(last: Episode, end_s: float, later: Incident) -> bool:
     if pause_s > max(thresholds.RECURRENCE_S, IDLE_GAPS * gap_s):
         return False
     is_of_peer = any(each.peer for each in episode.origins)
-    if is_of_peer and episode.chart.series.operation.startswith(tasks.PREFIXES):
+    if is_of_peer and episode.chart.series.operation.startswith(network_tasks.PREFIXES):
         # A peer's errors start with the code of their reason.
         codes = {each.error.partition(": ")[0] for each in (episode, last)}
         is_alike = _has_subject_of(episode, last) and episode.state == last.state

@@ -11,20 +11,20 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents import thresholds
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change, History, Status
-from zerostate.trace_analysis.incidents.episodes import Episode
-from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.episodes.episode import Episode
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.summaries import CELL
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect, Observer
+from zerostate.trace_analysis.incidents.shared import thresholds
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     MINOR_RATIO,
     QUIET_S,
 )
-from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect, Observer
 from zerostate.trace_analysis.service_names import denotes
 
 _MIN_WEIGHTS: Final = {

@@ -9,11 +9,16 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final, NamedTuple, final
 
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Status, track_hash
-from zerostate.trace_analysis.incidents.episodes import Episode
-from zerostate.trace_analysis.incidents.incident import Incident, Severity, short_hash
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.episodes.episode import Episode
+from zerostate.trace_analysis.incidents.lifecycle.incident import (
+    Incident,
+    Severity,
+    short_hash,
+)
+from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     CERTAIN_SHARE,
     DAY_S,
@@ -21,7 +26,6 @@ from zerostate.trace_analysis.incidents.thresholds import (
     ONSET_S,
     RECURRENCE_S,
 )
-from zerostate.trace_analysis.incidents.tracks import DELAYS, FAILURES
 
 SETTLE_S: Final = 60
 """How long an incident must be over or undetected, because late spans may extend it."""

@@ -1,1 +1,1 @@
-"""Measurement: from spans to what each request spent on each subsystem, and its summaries."""
+"""Measurement: what each request spent on each subsystem, and histograms of that over time."""

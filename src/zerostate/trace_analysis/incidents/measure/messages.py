@@ -16,7 +16,7 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     last_starts_s,
     merge_cells,
 )
-from zerostate.trace_analysis.incidents.thresholds import EXPORT_DELAY_S, STEP_S
+from zerostate.trace_analysis.incidents.shared.thresholds import EXPORT_DELAY_S, STEP_S
 
 MAX_WAIT_S: Final = 180
 """A message that waits longer counts as unconsumed, so no later span changes its cell."""

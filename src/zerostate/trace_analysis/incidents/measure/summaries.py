@@ -14,7 +14,7 @@ from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import CALLS, TIME
 from zerostate.trace_analysis.incidents.measure.spans import Array
-from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED, STEP_S
+from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED, STEP_S
 
 OTHER_OPERATIONS: Final = "other operations"
 

@@ -22,7 +22,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     find,
 )
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
-from zerostate.trace_analysis.incidents.thresholds import EXPORT_DELAY_S
+from zerostate.trace_analysis.incidents.shared.thresholds import EXPORT_DELAY_S
 from zerostate.trace_analysis.peer_names import distinct_name
 from zerostate.trace_analysis.service_names import service_names
 

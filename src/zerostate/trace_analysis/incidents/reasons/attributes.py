@@ -10,7 +10,9 @@ import numpy as np
 
 from zerostate._base.caches import memoise
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.contrast import (
+from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.measure.arrays import encode
+from zerostate.trace_analysis.incidents.measure.contrast import (
     MIN_CONFINEMENT_EVIDENCE,
     Confinement,
     Requests,
@@ -18,9 +20,7 @@ from zerostate.trace_analysis.incidents.contrast import (
     confinement,
     typical_values,
 )
-from zerostate.trace_analysis.incidents.decisions import rule
-from zerostate.trace_analysis.incidents.detector.records import Query, Reason
-from zerostate.trace_analysis.incidents.measure.arrays import encode
+from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
 from zerostate.trace_analysis.incidents.measure.spans import (
     MAX_TEXT_CHARS,
     ORIGIN_KEYS,
@@ -35,9 +35,9 @@ from zerostate.trace_analysis.incidents.reasons.case import (
     of_service,
 )
 from zerostate.trace_analysis.incidents.reasons.samples import Sample
-from zerostate.trace_analysis.incidents.selectors import attribute_filter
-from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED
-from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
+from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED
 from zerostate.trace_analysis.requests.roles import ID_IN_NAME
 
 _MAX_VALUE_CHARS: Final = 100

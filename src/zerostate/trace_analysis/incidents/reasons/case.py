@@ -10,23 +10,27 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.conventions import SDK_LOGGERS
-from zerostate.trace_analysis.incidents.blame import Blame
-from zerostate.trace_analysis.incidents.contrast import Confinement
 from zerostate.trace_analysis.incidents.detector.records import Query
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.contrast import Confinement
+from zerostate.trace_analysis.incidents.measure.saturation import Meters, Periods
 from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.reasons.samples import (
     Sample,
     load_sample,
     longest_sample,
     sample_of,
 )
-from zerostate.trace_analysis.incidents.saturation import Meters, Periods
-from zerostate.trace_analysis.incidents.symptoms import Symptom
-from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, QUIET_S, STEP_S
-from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect
-from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
+from zerostate.trace_analysis.incidents.search.blame import Blame
+from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    AFTERMATH_S,
+    QUIET_S,
+    STEP_S,
+)
 from zerostate.trace_analysis.requests.senders.conditions import may_imply_failure
 from zerostate.trace_analysis.service_names import (
     environment_condition,

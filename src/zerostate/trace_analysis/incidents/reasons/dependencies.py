@@ -7,16 +7,16 @@ from typing import Final
 
 from zerostate.trace_analysis.error_groups.fingerprint import root_cause
 from zerostate.trace_analysis.error_groups.stack_traces import parse_stack_trace
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.saturation import host_of
 from zerostate.trace_analysis.incidents.reasons.case import Case
 from zerostate.trace_analysis.incidents.reasons.exceptions import (
     exception_text,
     nearest_exception,
 )
-from zerostate.trace_analysis.incidents.saturation import host_of
-from zerostate.trace_analysis.incidents.wording.facts import fact
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import fact
 
 _WORD: Final = re.compile(r"\w+(?:[.-]\w+)*")
 

@@ -11,12 +11,15 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     normalise_message,
     root_cause,
 )
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.impact.symptoms import label_of
 from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.incidents.symptoms import label_of
-from zerostate.trace_analysis.incidents.thresholds import CERTAIN_SHARE, MIN_AFFECTED
-from zerostate.trace_analysis.incidents.wording.facts import Fact, fact, shorten_error
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import Fact, fact, shorten_error
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    CERTAIN_SHARE,
+    MIN_AFFECTED,
+)
 
 _HEADING: Final = re.compile(r":$|^\d+ (?:\w+ )?errors?\b")
 _MAX_LINES: Final = 3

@@ -3,16 +3,19 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from zerostate.trace_analysis.incidents.blame import Mechanism
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import median
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.incidents.thresholds import CERTAIN_SHARE, MIN_AFFECTED
-from zerostate.trace_analysis.incidents.tracks import Effect
-from zerostate.trace_analysis.incidents.wording.facts import fact, shorten
+from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import fact, shorten
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    CERTAIN_SHARE,
+    MIN_AFFECTED,
+)
 from zerostate.trace_analysis.profiles import (
     PROFILE_EVENT,
     UNSAMPLED_S,

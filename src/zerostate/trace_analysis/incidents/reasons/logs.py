@@ -12,23 +12,23 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     message_key,
     normalise_message,
 )
-from zerostate.trace_analysis.incidents.blame import Mechanism
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Change, Query, Reason
+from zerostate.trace_analysis.incidents.impact.symptoms import label_of
+from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
 from zerostate.trace_analysis.incidents.reasons.case import Case, LogChange
 from zerostate.trace_analysis.incidents.reasons.exceptions import (
     MAX_MESSAGE_CHARS,
     exception_text,
 )
-from zerostate.trace_analysis.incidents.selectors import attribute_filter
-from zerostate.trace_analysis.incidents.symptoms import label_of
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import fact, shorten_error
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     MIN_AFFECTED,
     MIN_PERIOD_EVIDENCE,
     ONSET_S,
 )
-from zerostate.trace_analysis.incidents.wording.facts import fact, shorten_error
 from zerostate.trace_analysis.service_names import NAMESPACE_KEY
 
 _MIN_RATE_RATIO: Final = 10

@@ -6,17 +6,24 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.blame import Mechanism, saturations
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.measure.saturation import (
+    STALLING,
+    Saturation,
+    host_of,
+)
+from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
 from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
 from zerostate.trace_analysis.incidents.measure.statistics import median
+from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.saturation import STALLING, Saturation, host_of
-from zerostate.trace_analysis.incidents.selectors import attribute_filter
-from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, NOTICEABLE_S
-from zerostate.trace_analysis.incidents.tracks import FAILURES, Effect
-from zerostate.trace_analysis.incidents.wording.facts import Fact, fact
+from zerostate.trace_analysis.incidents.search.blame import Mechanism, saturations
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    BASELINE_S,
+    NOTICEABLE_S,
+)
 from zerostate.trace_analysis.metric_conventions import Unit
 
 _MAX_STEPS: Final = 1_000

@@ -6,19 +6,19 @@ from collections.abc import Iterator
 from typing import Final
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.contrast import MIN_CONFINEMENT_EVIDENCE
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.contrast import MIN_CONFINEMENT_EVIDENCE
 from zerostate.trace_analysis.incidents.measure.spans import MAX_TEXT_CHARS, Array
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, pattern_of
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import fact
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     MIN_AFFECTED,
     MIN_RISK_RATIO,
 )
-from zerostate.trace_analysis.incidents.wording.facts import fact
 
 _WORDS: Final = re.compile(
     r"[a-z_.-]{0,30}(?:[A-Z][a-z]{2,12}){0,3}(?:(?<=[a-z])[0-9]{1,2})?"

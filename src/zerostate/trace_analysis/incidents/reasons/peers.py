@@ -3,11 +3,13 @@
 from collections.abc import Iterator
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
-from zerostate.trace_analysis.incidents.network.descriptions import failure_behind
+from zerostate.trace_analysis.incidents.impact.network_descriptions import (
+    failure_behind,
+)
 from zerostate.trace_analysis.incidents.reasons.case import Case, literal
-from zerostate.trace_analysis.incidents.wording.facts import fact
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import fact
 
 
 @rule

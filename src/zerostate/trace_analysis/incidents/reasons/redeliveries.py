@@ -5,12 +5,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.reasons.attributes import plain_value
 from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.incidents.thresholds import CERTAIN_SHARE
-from zerostate.trace_analysis.incidents.wording.facts import fact
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import fact
+from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
 
 _MIN_DELIVERIES: Final = 5
 """A few redeliveries are normal."""

@@ -7,7 +7,6 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Origin
@@ -17,8 +16,12 @@ from zerostate.trace_analysis.incidents.reasons.case import (
     literal,
     of_service,
 )
-from zerostate.trace_analysis.incidents.thresholds import AFTERMATH_S, MIN_AFFECTED
-from zerostate.trace_analysis.incidents.wording.facts import fact
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import fact
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    AFTERMATH_S,
+    MIN_AFFECTED,
+)
 
 _MIN_RESTARTS: Final = 2
 """One restart is how any outage ends."""

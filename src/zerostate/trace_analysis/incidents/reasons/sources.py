@@ -4,7 +4,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Reason
-from zerostate.trace_analysis.incidents.network.faults import is_of_network
+from zerostate.trace_analysis.incidents.impact.network_faults import is_of_network
+from zerostate.trace_analysis.incidents.measure.saturation import EXPORT_INTERVAL_S
 from zerostate.trace_analysis.incidents.reasons.attributes import shared_value
 from zerostate.trace_analysis.incidents.reasons.blamed import blamed_value
 from zerostate.trace_analysis.incidents.reasons.blockers import blocking_call
@@ -28,8 +29,7 @@ from zerostate.trace_analysis.incidents.reasons.surges import (
     surge,
 )
 from zerostate.trace_analysis.incidents.reasons.tables import slow_table
-from zerostate.trace_analysis.incidents.saturation import EXPORT_INTERVAL_S
-from zerostate.trace_analysis.incidents.thresholds import BASELINE_S, ONSET_S
+from zerostate.trace_analysis.incidents.shared.thresholds import BASELINE_S, ONSET_S
 
 MAX_REASONS: Final = 6
 

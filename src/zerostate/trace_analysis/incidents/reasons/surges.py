@@ -5,15 +5,15 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
-from zerostate.trace_analysis.incidents.impact import MAX_SPARED, new_demand
+from zerostate.trace_analysis.incidents.impact.losses import MAX_SPARED, new_demand
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.reasons.attributes import candidates, is_result
 from zerostate.trace_analysis.incidents.reasons.case import Case, of_service, pattern_of
-from zerostate.trace_analysis.incidents.thresholds import CERTAIN_SHARE
-from zerostate.trace_analysis.incidents.wording.facts import fact
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import fact
+from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
 
 _MIN_EVIDENCE: Final = 12.0
 _MIN_EXPLAINED_SHARE: Final = 0.7

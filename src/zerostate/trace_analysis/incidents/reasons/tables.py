@@ -9,17 +9,17 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.contrast import MAX_VALUES
-from zerostate.trace_analysis.incidents.decisions import rule
 from zerostate.trace_analysis.incidents.detector.records import Reason
-from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
+from zerostate.trace_analysis.incidents.impact.losses import Loss
+from zerostate.trace_analysis.incidents.impact.symptoms import label_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.contrast import MAX_VALUES
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, literal
-from zerostate.trace_analysis.incidents.symptoms import label_of
-from zerostate.trace_analysis.incidents.waiting import rows_of
-from zerostate.trace_analysis.incidents.wording.facts import fact, shorten
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import fact, shorten
 from zerostate.trace_analysis.query_text import field_of
 
 _MIN_SHARE: Final = 0.7

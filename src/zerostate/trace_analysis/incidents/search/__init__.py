@@ -1,1 +1,1 @@
-"""The search for the causes that explain the impact."""
+"""The search for the fewest causes that explain all slow and failed requests."""

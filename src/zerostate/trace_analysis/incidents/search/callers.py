@@ -7,15 +7,15 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.blame import (
-    Blame,
-    Mechanism,
-    periods_of,
-    saturations,
+from zerostate.trace_analysis.incidents.impact.losses import Loss, new_demand
+from zerostate.trace_analysis.incidents.impact.symptoms import (
+    Symptom,
+    are_retries,
+    fails_with,
+    makes_more_calls,
 )
-from zerostate.trace_analysis.incidents.decisions import rule
-from zerostate.trace_analysis.incidents.impact import Loss, new_demand
 from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.saturation import STALLING
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import (
     evidence,
@@ -23,23 +23,23 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
     quantile,
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.saturation import STALLING
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.search.blame import (
+    Blame,
+    Mechanism,
+    periods_of,
+    saturations,
+)
 from zerostate.trace_analysis.incidents.search.places import place_of_caller
 from zerostate.trace_analysis.incidents.search.scene import Scene
-from zerostate.trace_analysis.incidents.symptoms import (
-    Symptom,
-    are_retries,
-    fails_with,
-    makes_more_calls,
-)
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,
     MIN_BASELINE,
     MIN_PERIOD_EVIDENCE,
     MIN_REQUEST_SLOWDOWN,
     MINOR_RATIO,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect
 
 _MAX_DELAY_RATIO: Final = 3
 """A packet delay applies once to a response, but several times to a call with a handshake."""

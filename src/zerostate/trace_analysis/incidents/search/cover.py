@@ -9,15 +9,15 @@ callers had a release.
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from zerostate.trace_analysis.incidents.blame import Blame, Mechanism
-from zerostate.trace_analysis.incidents.decisions import rule
-from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.impact.losses import Loss
+from zerostate.trace_analysis.incidents.measure.saturation import Meters
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.saturation import Meters
+from zerostate.trace_analysis.incidents.search.blame import Blame, Mechanism
 from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.search.suspects import suspects_of
-from zerostate.trace_analysis.incidents.thresholds import MINOR_RATIO
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import MINOR_RATIO
 
 _Cause = tuple[str, Mechanism | None]
 _Suspects = dict[_Cause, Blame]

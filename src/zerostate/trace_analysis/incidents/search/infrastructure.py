@@ -7,11 +7,11 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.blame import Blame, Mechanism
-from zerostate.trace_analysis.incidents.contrast import Confinement
-from zerostate.trace_analysis.incidents.decisions import rule
-from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.impact.losses import Loss
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, fails_with
 from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.contrast import Confinement
+from zerostate.trace_analysis.incidents.measure.saturation import host_of
 from zerostate.trace_analysis.incidents.measure.scales import CALLS
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import (
@@ -20,16 +20,16 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
     median,
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.saturation import host_of
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.search.blame import Blame, Mechanism
 from zerostate.trace_analysis.incidents.search.releases import release
 from zerostate.trace_analysis.incidents.search.scene import Scene
-from zerostate.trace_analysis.incidents.symptoms import Symptom, fails_with
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     BASELINE_S,
     MIN_EVIDENCE,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect
 
 NAME_RESOLUTION: Final = "name resolution"
 

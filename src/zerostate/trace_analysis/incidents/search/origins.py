@@ -4,7 +4,8 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.contrast import (
+from zerostate.trace_analysis.incidents.impact.losses import Loss
+from zerostate.trace_analysis.incidents.measure.contrast import (
     MIN_CONFINEMENT_EVIDENCE,
     Confinement,
     Requests,
@@ -12,7 +13,6 @@ from zerostate.trace_analysis.incidents.contrast import (
     confinement,
     typical_values,
 )
-from zerostate.trace_analysis.incidents.impact import Loss
 from zerostate.trace_analysis.incidents.measure.spans import by_start
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 

@@ -5,32 +5,32 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.blame import (
+from zerostate.trace_analysis.incidents.impact.losses import Loss
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.contrast import Confinement
+from zerostate.trace_analysis.incidents.measure.scales import TIME
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import median
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.search.blame import (
     PLACES,
     Blame,
     Mechanism,
     periods_of,
     saturations,
 )
-from zerostate.trace_analysis.incidents.contrast import Confinement
-from zerostate.trace_analysis.incidents.decisions import rule
-from zerostate.trace_analysis.incidents.impact import Loss
-from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.scales import TIME
-from zerostate.trace_analysis.incidents.measure.spans import Array
-from zerostate.trace_analysis.incidents.measure.statistics import median
-from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.incidents.search.origins import confined
 from zerostate.trace_analysis.incidents.search.releases import release
 from zerostate.trace_analysis.incidents.search.scene import Scene
-from zerostate.trace_analysis.incidents.symptoms import Symptom
-from zerostate.trace_analysis.incidents.thresholds import (
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import listed
+from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     LASTING_SLOWDOWN_RATIO,
     MIN_BASELINE,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect
-from zerostate.trace_analysis.incidents.wording.facts import listed
 
 _MIN_SHARE: Final = 0.7
 """This share of a loss must lie in a place. The rest are the usual stalls and failures."""

@@ -6,18 +6,22 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.blame import Blame, Mechanism
-from zerostate.trace_analysis.incidents.decisions import rule
-from zerostate.trace_analysis.incidents.impact import MAX_SPARED, Loss
-from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
-from zerostate.trace_analysis.incidents.search.origins import confined
-from zerostate.trace_analysis.incidents.search.scene import Scene
-from zerostate.trace_analysis.incidents.symptoms import (
+from zerostate.trace_analysis.incidents.impact.losses import MAX_SPARED, Loss
+from zerostate.trace_analysis.incidents.impact.symptoms import (
     fails_with,
     label_of,
     makes_more_calls,
 )
-from zerostate.trace_analysis.incidents.thresholds import MIN_AFFECTED, ONSET_S, QUIET_S
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
+from zerostate.trace_analysis.incidents.search.blame import Blame, Mechanism
+from zerostate.trace_analysis.incidents.search.origins import confined
+from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    MIN_AFFECTED,
+    ONSET_S,
+    QUIET_S,
+)
 
 _IMMEDIATE_S: Final = 3
 """Two events within this time are hardly a coincidence."""

@@ -3,19 +3,19 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from zerostate.trace_analysis.incidents.blame import Blame
-from zerostate.trace_analysis.incidents.decisions import rule
-from zerostate.trace_analysis.incidents.impact import Loss
+from zerostate.trace_analysis.incidents.impact import network_faults
+from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.network import faults
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.search import (
     callers,
     infrastructure,
     places,
     releases,
 )
+from zerostate.trace_analysis.incidents.search.blame import Blame
 from zerostate.trace_analysis.incidents.search.scene import Scene
-from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.decisions import rule
 
 _Finder = Callable[[Scene], Iterable[tuple[Loss, Blame]]]
 
@@ -43,8 +43,11 @@ def _has_no_calls(loss: Loss) -> bool:
 @rule
 def _peers(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
     for loss in scene.losses:
-        if faults.is_of_network(scene.timeline, symptom := loss.core.main):
-            yield loss, Blame(symptom, faults.responsible(scene.timeline, symptom))
+        if network_faults.is_of_network(scene.timeline, symptom := loss.core.main):
+            yield (
+                loss,
+                Blame(symptom, network_faults.responsible(scene.timeline, symptom)),
+            )
 
 
 def _charged(scene: Scene) -> Iterator[tuple[Loss, Blame]]:

@@ -1,1 +1,1 @@
-"""Facts, and the templates that turn them into sentences."""
+"""Wording: the title, summary and advice of an incident, and the text of logged decisions."""

@@ -6,7 +6,7 @@ import pytest
 from zerostate.trace_analysis.incidents.detector import alarms as subject
 from zerostate.trace_analysis.incidents.measure.scales import OCCURRENCE, TIME
 from zerostate.trace_analysis.incidents.measure.summaries import CELL
-from zerostate.trace_analysis.incidents.tracks import HIT
+from zerostate.trace_analysis.incidents.measure.tracks import HIT
 
 _SLOW = subject.Test(TIME, 0.05, 0)
 _FAILING = subject.Test(OCCURRENCE, 0.05, 0)

@@ -11,9 +11,9 @@ from kit.stack.recording import Recording, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress, Status
 from zerostate.trace_analysis.incidents.grouping.harmless import excuse_of
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
-from zerostate.trace_analysis.incidents.symptoms import Symptom
-from zerostate.trace_analysis.incidents.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 
 _BIRTHS_S = (100, 145, 190)
 

@@ -10,7 +10,7 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import retired, rules
 from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
-from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
 
 
 def _shop(end_s, environment="production"):

@@ -10,9 +10,9 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import rules
 from zerostate.trace_analysis.incidents.holds.harm import Excuse
-from zerostate.trace_analysis.incidents.tracks import Effect
-from zerostate.trace_analysis.incidents.wording.facts import define
-from zerostate.trace_analysis.incidents.wording.templates import TEMPLATES
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.facts import define
+from zerostate.trace_analysis.incidents.shared.templates import TEMPLATES
 
 _HOUR_S, _DAY_S = 3_600, 86_400
 _MONDAY_S = -4 * _DAY_S - 8 * _HOUR_S

@@ -8,7 +8,7 @@ import pytest
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.harm import Excuse, limited
 from zerostate.trace_analysis.incidents.measure.summaries import CELL
-from zerostate.trace_analysis.incidents.tracks import Effect
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
 
 
 @pytest.mark.parametrize(("latest_s", "is_held"), [(12, True), (60, False)])

@@ -10,12 +10,12 @@ from zerostate.trace_analysis.incidents.detector.records import (
     Progress,
     Status,
 )
-from zerostate.trace_analysis.incidents.incident import Incident
+from zerostate.trace_analysis.incidents.episodes.outlines import outline
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Round
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
-from zerostate.trace_analysis.incidents.outlines import outline
-from zerostate.trace_analysis.incidents.tracks import Effect, Track
-from zerostate.trace_analysis.incidents.wording.facts import fact
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.shared.facts import fact
 
 
 def _incident(last_s, *names, effect=Effect.SLOW, alarm_s=10, is_open=True, **fields):

@@ -26,7 +26,7 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     summarise,
     with_shared_operations,
 )
-from zerostate.trace_analysis.incidents.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 
 
 def _charges(spans):

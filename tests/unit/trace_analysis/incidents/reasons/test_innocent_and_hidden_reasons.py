@@ -21,7 +21,7 @@ from kit.stack.reasons import (
 from kit.stack.recording import Recording
 from zerostate.stack.comparison import evidence
 from zerostate.stack.otlp import SpanKind
-from zerostate.trace_analysis.incidents.saturation import host_of
+from zerostate.trace_analysis.incidents.measure.saturation import host_of
 
 _ODD = [at for at in FAULT if at % 2]
 

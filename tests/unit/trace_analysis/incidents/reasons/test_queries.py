@@ -15,7 +15,7 @@ from kit.stack.reasons import (
     slowdown,
     thrown,
 )
-from zerostate.trace_analysis.incidents.selectors import attribute_filter
+from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
 
 _ENVIRONMENT = "deployment.environment.name"
 _POD = {"k8s.pod.name": "web-1"}

@@ -6,12 +6,15 @@ import pytest
 
 from kit.stack.reasons import FAULT, examine, failing, requests, slowdown, thrown
 from kit.stack.task_network import Network
-from zerostate.trace_analysis.incidents.advice import advice_for
-from zerostate.trace_analysis.incidents.brief import _without_echoes, _without_exception
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.tracks import Effect
-from zerostate.trace_analysis.incidents.wording.facts import fact
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.facts import fact
+from zerostate.trace_analysis.incidents.wording.advice import advice_for
+from zerostate.trace_analysis.incidents.wording.brief import (
+    _without_echoes,
+    _without_exception,
+)
 
 _TRACEBACK = """\
 Traceback (most recent call last):

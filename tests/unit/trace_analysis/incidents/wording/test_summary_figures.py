@@ -8,7 +8,7 @@ import pytest
 from kit.stack.figures import application, calls, delays, network, outages, signals
 from kit.stack.figures.statements import check, checked_figures, expect, figures_in
 from kit.stack.incidents import body_of
-from zerostate.trace_analysis.incidents.wording.templates import TEMPLATES
+from zerostate.trace_analysis.incidents.shared.templates import TEMPLATES
 
 _SCENARIOS = [
     scenario

@@ -19,7 +19,7 @@ from kit.stack.reasons import (
 from kit.stack.recording import MYSQL, Recording, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import LogQuery
-from zerostate.trace_analysis.incidents.wording.facts import shorten
+from zerostate.trace_analysis.incidents.shared.facts import shorten
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,1 @@
+"""Episodes: the stored explanation of one occurrence of a fault."""

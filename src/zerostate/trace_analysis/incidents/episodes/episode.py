@@ -1,0 +1,415 @@
+"""Episodes: what changed, when, why, and which requests it affected, according to its spans."""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis.incidents.episodes.charts import (
+    Chart,
+    symptom_chart,
+)
+from zerostate.trace_analysis.incidents.episodes.mechanisms import (
+    Explanation,
+    describe_silence,
+    explain,
+)
+from zerostate.trace_analysis.incidents.episodes.task_examples import (
+    illustrating_symptom,
+)
+from zerostate.trace_analysis.incidents.grouping.affected import (
+    Affected,
+    Fault,
+    Impact,
+    ImpactCounter,
+    path_to_entry,
+)
+from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
+from zerostate.trace_analysis.incidents.grouping.groups import groups_of
+from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
+from zerostate.trace_analysis.incidents.impact.losses import (
+    Loss,
+    per_request,
+    rare_routes,
+)
+from zerostate.trace_analysis.incidents.impact.sentences import describe
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, label_of
+from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
+from zerostate.trace_analysis.incidents.measure.saturation import Meters
+from zerostate.trace_analysis.incidents.measure.scales import WAIT
+from zerostate.trace_analysis.incidents.measure.spans import (
+    Array,
+    Origin,
+    span_keys,
+)
+from zerostate.trace_analysis.incidents.measure.statistics import median
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.measure.tracks import (
+    DELAYS,
+    FAILURES,
+    Effect,
+    Track,
+)
+from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.search.blame import Mechanism, periods_of
+from zerostate.trace_analysis.incidents.shared.facts import Fact, Statement
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    AFTERMATH_S,
+    CERTAIN_SHARE,
+    LONG_WAIT_S,
+    ONSET_S,
+    QUIET_S,
+    STEP_S,
+)
+
+MAX_CAUSES: Final = 5
+
+
+class Cause(NamedTuple):
+    """A ``service``, ``dependency``, ``queue``, ``host`` or ``zone``, and what changed in it."""
+
+    name: str
+    kind: str
+    symptom: Statement
+
+    @property
+    def evidence(self) -> str:
+        return str(self.symptom)
+
+
+class Example(NamedTuple):
+    trace_id: str
+    span_id: str
+
+    @classmethod
+    def of(cls, rows: Array) -> "Example":
+        """Return the row with the median time."""
+        row = rows.take(np.argsort(rows["time_s"], kind="stable")[[len(rows) // 2]])
+        [span_id] = span_keys(row["trace_high"], row["trace_low"], row["span"])
+        high, low = row["trace_high"][0], row["trace_low"][0]
+        return cls(f"{high:016x}{low:016x}", f"{span_id:016x}")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Episode:
+    """Changes with one cause, as far as the spans up to `known_s` show them.
+
+    Attributes:
+        subsystem: The subsystem on which the symptoms were observed.
+        alarm_s: The step in which the evidence first sufficed.
+        changes: The keys of the changes that decide when it ends.
+        track: The track of the change that stands for it.
+        error: The message of its failures, if it has one.
+        time_s: The median time of its abnormal steps.
+        failing_s: The time of its first failure, if it has any.
+        path: The subsystem, then the services and operations up to an entry point.
+        requests: The affected requests at their entry points, or the delayed messages.
+        abnormal: The weight of its abnormal observations: failures, then the others.
+        origins: The processes that served the affected requests.
+        failed_share: The share of its service's requests that failed lately.
+        delay_s: The time that it lately added to the average request of its service.
+        excuse: The rule by which it is no incident, if any.
+        is_minor: Whether it harms no request noticeably.
+        is_period: False if release 0.5.0 or an earlier one made it, by merging changes.
+        served: All user requests of its entry services during it, or 0.
+    """
+
+    environment: str
+    subsystem: str
+    start_s: float
+    end_s: float
+    alarm_s: float
+    known_s: float
+    changes: list[str]
+    track: Track
+    effect: Effect
+    subject: Fact
+    state: Statement
+    circumstance: Statement
+    causes: list[Cause]
+    path: list[tuple[str, str]]
+    example: Example
+    chart: Chart
+    mechanism: Mechanism | None = None
+    evidence: Statement = ""
+    error: str = ""
+    time_s: float = 0
+    failing_s: float = 0
+    operations: tuple[Impact, ...] = ()
+    requests: float = 0
+    failed_requests: float = 0
+    abnormal: tuple[float, float] = (0, 0)
+    is_estimate: bool = False
+    healthy_example: Example | None = None
+    reasons: tuple[Reason, ...] = ()
+    origins: tuple[Origin, ...] = ()
+    failed_share: float = 0
+    delay_s: float = 0
+    excuse: str = ""
+    is_minor: bool = False
+    is_period: bool = True
+    served: float = 0
+
+    def may_lead_to_silence(self, start_s: float) -> bool:
+        """Return whether this episode can explain why its service's requests stopped at `start_s`.
+
+        It can if it had only just begun, or if it is severe, as when requests hang or most of them
+        fail.
+        """
+        early_s = ONSET_S if self.effect in DELAYS else AFTERMATH_S
+        return (
+            start_s <= self.start_s + early_s
+            or self.effect in (Effect.SILENT, Effect.HANGING)
+            or self.failed_share >= CERTAIN_SHARE
+            or self.time_s >= LONG_WAIT_S
+        )
+
+
+def explain_symptoms(
+    timeline: Timeline, found: Sequence[Symptom], meters: Meters, known_s: float
+) -> list[tuple[Episode, Case | None]]:
+    """Group symptoms into episodes, each with the data in which its reasons can then be sought.
+
+    The spans in `timeline` are complete up to `known_s`.
+    """
+    groups = groups_of(timeline, found, meters)
+    explanations = [explain(timeline, group) for group in groups]
+    faults = [
+        _fault(timeline, group, each.main)
+        for group, each in zip(groups, explanations, strict=True)
+    ]
+    harmful = [
+        each for each, group in zip(faults, groups, strict=True) if not group.excuse
+    ]
+    counter = ImpactCounter(timeline, harmful)
+    pairs = []
+    for group, explanation, fault in zip(groups, explanations, faults, strict=True):
+        affected = counter.affected(fault)
+        if fault.main.series.signal is Signal.QUEUE:
+            affected = _with_messages(timeline, fault, affected)
+        episode = replace(
+            _episode(timeline, group, explanation, fault, found),
+            known_s=known_s,
+            operations=tuple(affected.operations),
+            requests=affected.requests,
+            failed_requests=affected.failed,
+            served=affected.served,
+            is_estimate=affected.is_estimate,
+        )
+        pairs.append(
+            (
+                episode,
+                None if group.excuse else _case(timeline, group, meters, affected),
+            )
+        )
+    return pairs
+
+
+def _case(timeline: Timeline, group: Group, meters: Meters, affected: Affected) -> Case:
+    blame, own = group.main, group.symptoms
+    return Case(
+        timeline=timeline,
+        blame=blame,
+        symptoms=own,
+        periods=periods_of(own),
+        meters=meters,
+        failed_traces=affected.failed_traces,
+    )
+
+
+def _symptoms_of(group: Group) -> list[Symptom]:
+    return [each for member in group.with_explained() for each in member.symptoms]
+
+
+def _fault(timeline: Timeline, group: Group, main: Symptom) -> Fault:
+    own = _symptoms_of(group)
+    timed = _dating(own, main)
+    # A backlog builds up from nothing, whereas other delays may follow the usual noise.
+    first = timed if main.series.signal is Signal.QUEUE else Loss(timed).core.symptoms
+    start_s = min(float(each.starts_s.min()) for each in first)
+    end_s = max(each.end_s for each in timed)
+    if any(each.series.signal is Signal.QUEUE for each in timed):
+        end_s = min(end_s, timeline.end_s)
+    symptoms = [*own, *rare_routes(timeline, group.loss, main)]
+    return Fault(group.server, main, symptoms, start_s, end_s)
+
+
+def _with_messages(timeline: Timeline, fault: Fault, affected: Affected) -> Affected:
+    """Count the delayed messages of a queue instead of requests."""
+    queue = {"server": fault.subsystem, "signal": Signal.QUEUE}
+    rows = rows_of(
+        timeline, fault.main.series, fault.start_s - STEP_S, fault.end_s, **queue
+    )
+    weights = rows["weight"][rows["time_s"] >= WAIT.limit(fault.main.usual_s)]
+    return affected._replace(
+        requests=float(weights.sum(dtype=float)),
+        failed=0,
+        served=0,
+        is_estimate=bool(weights.max(initial=1) > 1),
+    )
+
+
+def _episode(
+    timeline: Timeline,
+    group: Group,
+    explanation: Explanation,
+    fault: Fault,
+    found: Sequence[Symptom],
+) -> Episode:
+    """Describe a fault, without the counts of its requests."""
+    _, main, _, start_s, end_s = fault
+    own = _symptoms_of(group)
+    changes = [each.change for each in own if each.change]
+    timed = _dating(own, main)
+    change = (
+        main.change
+        or next(iter(changes), None)
+        or next(s.change for s in found if s.change)
+    )
+    # Consecutive periods share a change, but each needs its own id.
+    alarm_s = max(
+        min(each.alarm_s for each in (change, *changes)), start_s // STEP_S * STEP_S
+    )
+    shown = illustrating_symptom(timeline, fault)
+    return Episode(
+        excuse=group.excuse,
+        is_minor=all(each.is_minor for each in own),
+        failed_share=per_request(timeline, main, timed, is_failure=True),
+        delay_s=per_request(timeline, main, timed, is_failure=False),
+        environment=main.series.environment,
+        subsystem=group.server,
+        start_s=start_s,
+        end_s=max(start_s, end_s),
+        alarm_s=alarm_s,
+        known_s=timeline.end_s,
+        changes=_followed(own, found, start_s),
+        track=change.track,
+        effect=main.effect,
+        subject=explanation.subject,
+        state=explanation.state,
+        circumstance=explanation.circumstance,
+        mechanism=explanation.mechanism,
+        evidence=explanation.evidence,
+        error=label_of(timeline.labels, main.rows).error
+        if main.effect in FAILURES
+        else "",
+        time_s=main.usual_s + main.added_s,
+        failing_s=min((e.start_s for e in timed if e.effect in FAILURES), default=0),
+        causes=_causes(timeline, group, explanation),
+        path=path_to_entry(timeline, main),
+        abnormal=_abnormal_weights(own),
+        example=Example.of(shown.rows),
+        healthy_example=_healthy_example(timeline, shown, found),
+        chart=symptom_chart(timeline, main, start_s, end_s),
+    )
+
+
+def _healthy_example(
+    timeline: Timeline, main: Symptom, found: Sequence[Symptom]
+) -> Example | None:
+    """Return an earlier request of the usual duration in whose trace nothing went wrong."""
+    rows = timeline.rows
+    unhealthy = [rows["trace_low"][rows["request_failed"] | rows["request_rejected"]]]
+    unhealthy += [each.rows["trace_low"] for each in found]
+    healthy = main.baseline[
+        ~np.isin(main.baseline["trace_low"], np.concatenate(unhealthy))
+    ]
+    healthy = healthy[healthy["request_time_s"] <= median(healthy["request_time_s"])]
+    return Example.of(healthy[-20:]) if len(healthy) else None
+
+
+def _dating(symptoms: Sequence[Symptom], main: Symptom) -> list[Symptom]:
+    """Return the symptoms that give an episode its start and its end."""
+    if main.effect is Effect.SILENT:
+        return [main]
+    # A silence starts with its last request, which may be long before the fault.
+    timed = [each for each in symptoms if each.effect is not Effect.SILENT]
+    if main.is_minor:
+        return timed
+    return [
+        e for e in timed if not e.is_minor and e.is_background <= main.is_background
+    ]
+
+
+def _followed(
+    own: Sequence[Symptom], found: Sequence[Symptom], start_s: float
+) -> list[str]:
+    """Return the keys of the changes that determine whether an episode is still ongoing.
+
+    These are the changes that end with it. A slowdown that began well before the episode may have
+    another cause, and counts only if there is no other change.
+    """
+    lasts_s = defaultdict[str, float](float)
+    for each in found:
+        if each.change:
+            lasts_s[each.change.key] = max(lasts_s[each.change.key], each.last_s)
+    ending = [
+        e.change for e in own if e.change and e.end_s >= lasts_s[e.change.key] - QUIET_S
+    ]
+    new = [
+        each
+        for each in ending
+        if each.start_s >= start_s - AFTERMATH_S or each.track.effect not in DELAYS
+    ]
+    has_own = any(each.track.effect is not Effect.SILENT for each in new)
+    return sorted({each.key for each in (new if has_own else ending)})
+
+
+def _abnormal_weights(own: Sequence[Symptom]) -> tuple[float, float]:
+    """Return the estimated numbers of failed and of otherwise abnormal observations.
+
+    An observation that several symptoms report counts once.
+    """
+    parts = defaultdict(list)
+    for each in own:
+        if each.change and each.effect is not Effect.SILENT:
+            parts[each.code, each.effect].append(each.rows)
+    totals = {True: 0.0, False: 0.0}
+    for (_, effect), arrays in parts.items():
+        rows = np.concatenate(arrays)
+        firsts = np.unique(rows["span"], return_index=True)[1]
+        totals[effect in FAILURES] += float(rows["weight"][firsts].sum(dtype=float))
+    return totals[True], totals[False]
+
+
+def kind_of(timeline: Timeline, name: str, series: Series) -> str:
+    if series.signal is Signal.QUEUE and name == series.subsystem:
+        return "queue"
+    is_called = series.signal in (Signal.CALL, Signal.CONNECTION)
+    is_dependency = is_called and name != series.service
+    return "dependency" if is_dependency or name not in timeline.services else "service"
+
+
+def _shared_kind(group: Group) -> str:
+    """Return ``host`` or ``zone`` if that is a group's cause."""
+    places = (each for each in group.blames if each.value == each.server)
+    return next((str(each.mechanism) for each in places), "")
+
+
+def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[Cause]:
+    """Return an episode's candidate causes, most likely first.
+
+    The blamed subsystem is followed by the callee or consumers at which the symptom was observed,
+    and then by the subsystems that suffered as a consequence.
+    """
+    causes: dict[str, Cause] = {}
+    for member in group.with_explained():
+        main = member.main.symptom
+        series, names = main.series, [member.name]
+        names += [] if member.server == series.server else [series.subsystem]
+        if series.signal is Signal.QUEUE:
+            is_stopped = member is group and explanation.mechanism is Mechanism.STOPPED
+            at = 0 if is_stopped else 1
+            names[at:at] = consumers(timeline, main)
+        evidence = describe_silence(main)
+        if main.effect is not Effect.SILENT:
+            evidence = describe(timeline.labels, main)
+        for name in names:
+            kind = kind_of(timeline, name, series)
+            if name == member.server and (shared := _shared_kind(member)):
+                kind = shared
+            causes.setdefault(name, Cause(name, kind, evidence))
+    return list(causes.values())[:MAX_CAUSES]

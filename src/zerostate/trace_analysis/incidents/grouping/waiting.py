@@ -1,0 +1,163 @@
+"""The evidence that requests waited for a lock, for each other or for a free worker."""
+
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.grouping.group import Group
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, measured
+from zerostate.trace_analysis.incidents.measure.charges import (
+    Series,
+    Signal,
+    is_running,
+)
+from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
+from zerostate.trace_analysis.incidents.measure.statistics import (
+    median,
+    rate_evidence,
+    regression,
+)
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    BASELINE_S,
+    MIN_BASELINE,
+    MIN_EVIDENCE,
+)
+
+_MIN_CORRELATION: Final = 0.8
+
+_MIN_LOAD_RATIO: Final = 2
+
+_AT_LIMIT_SHARE: Final = 0.7
+
+
+def rows_of(
+    timeline: Timeline, like: Series, start_s: float, end_s: float, **fields: object
+) -> Array:
+    """Return the rows in a time range of all series that match `fields`, in time order.
+
+    Only series in the environment of `like` are included.
+    """
+    parts = [
+        timeline.during(code, start_s, end_s)
+        for code, series in enumerate(timeline.series)
+        if series.environment == like.environment
+        and all(getattr(series, name) == value for name, value in fields.items())
+    ]
+    rows = np.concatenate([timeline.rows[:0], *parts])
+    return by_start(rows)
+
+
+def rows_in_flight(rows: Array) -> Array:
+    """Return the number of other rows that are running when each starts."""
+    ends_s = np.sort(rows["start_s"] + np.nan_to_num(rows["time_s"]))
+    ended = np.searchsorted(ends_s, rows["start_s"], "right")
+    return np.asarray(np.maximum(np.arange(len(rows)) - ended, 0))
+
+
+@rule
+def reasons_for_waits(
+    timeline: Timeline, group: Group, main: Symptom
+) -> Iterator[tuple[Mechanism, Fact]]:
+    """Yield the mechanisms that make requests wait, most specific first."""
+    series, start_s = main.series, group.start_s
+    rows = rows_of(
+        timeline,
+        series,
+        start_s - BASELINE_S,
+        group.end_s,
+        server=series.server,
+        signal=series.signal,
+    )
+    others = rows_in_flight(rows)
+    is_timed, _ = measured(rows, series.signal, Effect.SLOW)
+    is_main = (rows["series"] == main.code) & is_timed
+    is_during = is_main & (rows["start_s"] >= start_s)
+    # In a sample, the calls in flight are unknown.
+    is_complete = rows["weight"].max(initial=1) == 1
+    if is_complete and np.count_nonzero(is_during) >= MIN_BASELINE:
+        slope_s, fit = regression(others[is_main], rows["time_s"][is_main])
+        # Any slowdown raises the calls in flight, and so does each step by which it grows.
+        # The fit must therefore also hold within each half of it.
+        inner_fit = min(
+            regression(others[at], rows["time_s"][at])[1]
+            for at in np.array_split(np.flatnonzero(is_during), 2)
+        )
+        if fit >= _MIN_CORRELATION and inner_fit >= _MIN_CORRELATION / 2:
+            yield (
+                Mechanism.CONTENTION,
+                fact("by_contention", usual_s=main.usual_s, added_s=slope_s),
+            )
+    limit = []
+    if series.signal is Signal.TRANSIT and is_complete:
+        limit = list(
+            concurrency_limit(timeline, series, series.server, start_s, group.end_s)
+        )
+    starts_s = main.rows["start_s"]
+    have_ended = not is_running(timeline.find_requests(main.rows["request"])).any()
+    ends_s = np.sort(starts_s + main.rows["time_s"])
+    gap_s = median(np.diff(starts_s))
+    # Short requests that queue behind a long one also end together.
+    if limit:
+        yield from limit
+    elif (
+        have_ended
+        and len(starts_s) >= MIN_BASELINE
+        and median(np.diff(ends_s)) < gap_s / 5
+    ):
+        yield Mechanism.BLOCKED, fact("by_blocked")
+    yield from higher_load(
+        rows[rows["series"] == main.code],
+        start_s,
+        max(starts_s[-1], (start_s + main.end_s) / 2),
+        "requests",
+    )
+
+
+@rule
+def concurrency_limit(
+    timeline: Timeline, like: Series, service: str, start_s: float, end_s: float
+) -> Iterator[tuple[Mechanism, Fact]]:
+    signal = Signal.RECEIPT if like.signal is Signal.QUEUE else Signal.OWN
+    rows = rows_of(timeline, like, start_s, end_s, service=service, signal=signal)
+    rows = rows.take(np.sort(np.unique(rows["request"], return_index=True)[1]))
+    rows = rows[~np.isin(rows["caller"], rows["request"])]
+    if len(rows) < MIN_BASELINE or rows["weight"].max() > 1:
+        return
+    rows["time_s"] = rows["request_time_s"]
+    running = rows_in_flight(rows) + 1
+    limit = int(running.max())
+    busy_ratio = rows["time_s"].sum() / (limit * max(np.ptp(rows["start_s"]), 1))
+    if min(np.mean(running == limit), busy_ratio) >= _AT_LIMIT_SHARE:
+        shares = np.bincount(rows["series"], rows["time_s"]) / rows["time_s"].sum()
+        name = (
+            timeline.series[shares.argmax()].operation
+            if np.count_nonzero(shares) > 1
+            else ""
+        )
+        found = fact(
+            "by_limit", service=service, limit=limit, operation=name, share=shares.max()
+        )
+        yield Mechanism.CONCURRENCY_LIMIT, found
+
+
+@rule
+def higher_load(
+    rows: Array, start_s: float, end_s: float, noun: str
+) -> Iterator[tuple[Mechanism, Fact]]:
+    is_before = rows["start_s"] < start_s - 1
+    before, during = rows[is_before], rows[~is_before & (rows["start_s"] <= end_s)]
+    if min(len(before), len(during)) < MIN_BASELINE:
+        return
+    usual = before["weight"].sum() / max(start_s - 1 - before["start_s"][0], 1)
+    rate = during["weight"].sum() / max(end_s - start_s + 1, 1)
+    lengths_s = end_s - start_s + 1, start_s - before["start_s"][0]
+    # A few sessions double the requests of a rare route by chance.
+    is_certain = rate_evidence((len(during), len(before)), lengths_s) >= MIN_EVIDENCE
+    if is_certain and rate >= _MIN_LOAD_RATIO * usual:
+        yield Mechanism.MORE_LOAD, fact("by_rate", usual=usual, rate=rate, noun=noun)

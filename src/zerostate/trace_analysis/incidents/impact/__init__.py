@@ -1,0 +1,1 @@
+"""Impact: the requests behind a detected change, and the time and failures that it cost them."""

@@ -1,0 +1,359 @@
+"""What the symptoms of the task network mean: whether they are a fault, whose, and which."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import groupby, pairwise
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
+from zerostate.trace_analysis.incidents.measure import network_tasks
+from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
+from zerostate.trace_analysis.incidents.measure.scales import TIME
+from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
+from zerostate.trace_analysis.incidents.measure.statistics import median
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    AFTERMATH_S,
+    BASELINE_S,
+    CERTAIN_SHARE,
+    LONG_WAIT_S,
+    MIN_AFFECTED,
+    MIN_FAILED_CHECKS,
+    NOTICEABLE_S,
+    ONSET_S,
+)
+from zerostate.trace_analysis.peer_names import with_names
+
+STATES: Final = {
+    "peer_lost": "disconnected",
+    "peer_unreachable": "disconnected",
+    "request_timeout": "unresponsive",
+    "task_deadline": "unresponsive",
+    "offline": "offline",
+    "packet_loss": "losing packets",
+    "no_executor": "without an executor",
+    "spot_check": "excluded after a wrong result",
+    "message_refused": "unusable",
+    "store_unavailable": "unusable",
+    "insufficient_balance": "out of funds",
+    "insufficient_gas": "out of funds",
+    "chain_unreachable": "unreachable",
+    "not_confirmed": "stalled",
+}
+"""The state of the blamed party, by the code of its errors."""
+
+_CHAIN_ERRORS: Final = ("chain_unreachable", "not_confirmed")
+DISCONNECTS: Final = ("peer_lost", "peer_unreachable", "request_timeout")
+_LINK_ERRORS: Final = (*DISCONNECTS, "offline", "packet_loss", "task_interrupted")
+
+_MIN_LOAD_RATIO: Final = 1.5
+_MAX_LOAD_DELAY_S: Final = 1.0
+"""A large job or a busy requester delays the messages of all peers, by less than this."""
+
+_MIN_LONG_DELAYS: Final = 5
+"""One pause of a busy process delays fewer of its calls."""
+
+_MIN_SHARED_RATIO: Final = 0.2
+"""An executor shares the delay of another if it has this much of it. Routes differ in length."""
+
+_MIN_STALLED_SHARE: Final = 0.25
+
+
+class Failure(NamedTuple):
+    """The commonest error of some calls or tasks, and how many of them have it."""
+
+    code: str
+    message: str
+    hits: int
+    size: int
+
+
+def is_of_network(timeline: Timeline, symptom: Symptom) -> bool:
+    is_peer = timeline.origins[symptom.rows["origin"][0]].peer
+    return bool(is_peer) and symptom.series.operation.startswith(network_tasks.PREFIXES)
+
+
+def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
+    """Return the parts of any symptom that the network's ordinary work does not explain."""
+    if not is_of_network(timeline, symptom):
+        return [symptom]
+    if symptom.effect is Effect.FAILING:
+        # A change outlasts a short recovery, so it may span several faults.
+        cuts_s, failures = _recoveries(timeline, symptom.series.server)
+        runs = np.split(symptom.rows, np.searchsorted(symptom.rows["start_s"], cuts_s))
+        faults = (
+            replace(symptom, rows=rows)
+            for rows, count in zip(runs, failures, strict=True)
+            # A stray failure between two recoveries must not date or name a fault.
+            if len(rows) and (not cuts_s or max(count, len(rows)) >= MIN_FAILED_CHECKS)
+        )
+        return [each for each in faults if not _is_ordinary(timeline, each)]
+    if not _is_ordinary(timeline, symptom):
+        return [symptom]
+    if symptom.effect is not Effect.SLOW:
+        return []
+    # A lasting ordinary delay must not hide a period of longer ones.
+    rows = symptom.rows[symptom.delays_s >= _MAX_LOAD_DELAY_S]
+    periods = np.split(rows, np.flatnonzero(np.diff(rows["start_s"]) > ONSET_S) + 1)
+    parts = (replace(symptom, rows=e) for e in periods if len(e) >= _MIN_LONG_DELAYS)
+    return [each for each in parts if not _is_ordinary(timeline, each)]
+
+
+def continues_fault(
+    timeline: Timeline, peer: str, earlier: Sequence[Symptom], symptom: Symptom
+) -> bool:
+    """Return whether a peer's symptom is no new fault, which a lasting slowdown would hide."""
+    start_s = earlier[0].start_s
+    if symptom.effect is Effect.FAILING and any(
+        start_s < each <= symptom.start_s for each in _recoveries(timeline, peer)[0]
+    ):
+        return False
+    effects = {each.effect for each in earlier}
+    return symptom.start_s <= start_s + ONSET_S or effects == {symptom.effect}
+
+
+def _recoveries(timeline: Timeline, peer: str) -> tuple[list[float], list[int]]:
+    """Return the times at which a faulty peer was healthy, and the failed checks around them."""
+    kinds = [
+        _calls(timeline, (0, np.inf), server=peer, operation=e)
+        for e in network_tasks.CHECKS
+    ]
+    checks = by_start(np.concatenate(kinds))
+    outcomes = zip(checks["failed"].tolist(), checks["start_s"].tolist(), strict=True)
+    runs = [
+        (has_failed, [at_s for _, at_s in run])
+        for has_failed, run in groupby(outcomes, key=lambda each: each[0])
+    ]
+    cuts_s, failures = list[float](), [0]
+    for (has_failed, times_s), (_, next_s) in pairwise([*runs, (False, [])]):
+        if has_failed:
+            failures[-1] += len(times_s)
+        elif failures[-1] and next_s and _prove_health(times_s, next_s[0]):
+            cuts_s.append(times_s[len(times_s) // 2])
+            failures.append(0)
+    has_fault = max(failures) >= MIN_FAILED_CHECKS
+    return (cuts_s, failures) if has_fault else ([], [sum(failures)])
+
+
+def _prove_health(passed_s: Sequence[float], failed_s: float) -> bool:
+    """Return whether passed checks are many, or cover a long time as those of a busy peer do."""
+    is_long = len(passed_s) > 1 and failed_s - passed_s[0] >= ONSET_S
+    return is_long or len(passed_s) >= MIN_FAILED_CHECKS
+
+
+@rule
+def _is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
+    """Return whether a symptom of the network results from ordinary work."""
+    peer, start_s = symptom.series.server, symptom.start_s
+    if symptom.effect in (Effect.SLOW, Effect.MORE_CALLS):
+        return _is_ordinary_delay(timeline, symptom)
+    onset_s = start_s - ONSET_S, start_s + ONSET_S
+    # Checks end at a shutdown, so those that fail after it concern a new process.
+    announcements = _calls(
+        timeline, onset_s, server=peer, operation=network_tasks.LEAVE
+    )
+    is_announced = (
+        len(announcements) and symptom.series.operation != network_tasks.CHECK
+    )
+    has_left = is_announced or len(
+        _calls(timeline, onset_s, service=peer, operation=network_tasks.CLOSE)
+    )
+    if symptom.effect is not Effect.SILENT:
+        failure = failure_of(timeline, symptom.rows)
+        return bool(has_left and failure and failure.code in DISCONNECTS)
+    # A job ends, or prefers other executors. Checks, if there are any, know better.
+    period_s = start_s, symptom.end_s
+    is_checked = len(
+        _calls(timeline, period_s, server=peer, operation=network_tasks.CHECK)
+    )
+    return bool(has_left or is_checked or not len(last_failures(timeline, symptom)))
+
+
+@rule
+def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
+    if _is_chain(timeline, symptom.series.server):
+        return symptom.added_s < LONG_WAIT_S  # Confirmations wait for blocks.
+    if not NOTICEABLE_S <= symptom.added_s < _MAX_LOAD_DELAY_S:
+        return symptom.added_s < NOTICEABLE_S
+    is_general = (
+        _delayed_share(timeline, symptom, symptom.series.service) >= CERTAIN_SHARE
+    )
+    return is_general or _is_under_load(timeline, symptom)
+
+
+@rule
+def _is_under_load(timeline: Timeline, symptom: Symptom) -> bool:
+    start_s, last_s = symptom.start_s, symptom.last_s
+    periods_s = (start_s, last_s), (start_s - BASELINE_S, start_s)
+    now, before = (
+        _calls(timeline, each, Signal.OWN, operation=network_tasks.TASK)
+        for each in periods_s
+    )
+    usual_s = start_s - before["start_s"].min(initial=start_s - 1)
+    expected = before["weight"].sum() / usual_s * max(last_s - start_s, 1)
+    return bool(0 < _MIN_LOAD_RATIO * expected <= now["weight"].sum())
+
+
+def _delayed_share(timeline: Timeline, symptom: Symptom, hop: str) -> float:
+    """Of the executors whose routes branch off at a hop, return the share with a similar delay."""
+    own = symptom.series
+
+    def branches_off(other: Series) -> bool:
+        has_same_relay = other.relay == own.relay != ""
+        return (
+            (other.operation, other.signal) == (own.operation, own.signal)
+            and other.server != own.server
+            and not _is_chain(timeline, other.server)
+            and has_same_relay == (hop == own.relay)
+        )
+
+    def delay_s(code: int) -> float:
+        now_s = median(timeline.during(code, symptom.start_s, symptom.end_s)["time_s"])
+        usual_s = median(timeline.during(code, 0, symptom.start_s)["time_s"])
+        return now_s - usual_s if now_s and usual_s else np.nan
+
+    delays_s = np.array(
+        [delay_s(at) for at, e in enumerate(timeline.series) if branches_off(e)]
+    )
+    least_s = _MIN_SHARED_RATIO * np.fmax(delay_s(symptom.code), NOTICEABLE_S)
+    return float((delays_s >= least_s).sum() / max(1, np.isfinite(delays_s).sum()))
+
+
+def _calls(
+    timeline: Timeline,
+    period_s: tuple[float, float],
+    signal: Signal = Signal.CALL,
+    **fields: str,
+) -> Array:
+    """Return the rows in a period of the series that have the values `fields`."""
+    parts = [
+        timeline.during(code, *period_s)
+        for code, each in enumerate(timeline.series)
+        if each.signal is signal
+        and all(getattr(each, name) == value for name, value in fields.items())
+    ]
+    return np.concatenate([timeline.rows[:0], *parts])
+
+
+def last_failures(timeline: Timeline, silence: Symptom) -> Array:
+    """Return the failed calls after which an executor received no more tasks."""
+    period_s = silence.start_s - ONSET_S, silence.start_s + ONSET_S
+    rows = _calls(timeline, period_s, server=silence.series.server)
+    # A task that succeeded after a failure shows that the failure ended nothing.
+    is_task = np.array([e.operation == network_tasks.TASK for e in timeline.series])[
+        rows["series"]
+    ]
+    successes_s = rows["request_start_s"][
+        is_task & ~rows["request_failed"] & ~rows["has_error"]
+    ]
+    last_s = successes_s.max(initial=0)
+    rows = rows[rows["request_start_s"] + rows["request_time_s"] >= last_s]
+    return np.asarray(
+        rows[rows["failed"]] if rows["failed"].any() else rows[rows["has_error"]]
+    )
+
+
+def failure_of(timeline: Timeline, rows: Array, code: str = "") -> Failure | None:
+    """Return the commonest error of rows, with the names of peers instead of their ids.
+
+    If `code` is given, it must occur in the rows, and only its errors are candidates.
+    """
+    errors = [timeline.labels[code].error for code in rows["label"].tolist()]
+    if not (errors := sorted(filter(None, errors))):
+        return None
+    codes = [each.partition(": ")[0] for each in errors]
+    code = code or max(dict.fromkeys(codes), key=codes.count)
+    # An error of another instrumentation has no code before its message.
+    own = [
+        each.removeprefix(f"{code}: ")
+        for each in errors
+        if each.partition(": ")[0] == code
+    ]
+    message = max(dict.fromkeys(own), key=own.count)
+    message = with_names(message, timeline.peers)
+    return Failure(code, message, len(own), len(rows))
+
+
+def responsible(timeline: Timeline, symptom: Symptom) -> str:
+    """Return the peer or the chain that is at fault."""
+    series = symptom.series
+    # The code of a failed call to an executor may be its claim.
+    is_own = symptom.effect is Effect.FAILING and series.signal is not Signal.CALL
+    failure = failure_of(timeline, symptom.rows)
+    if is_own and failure and failure.code in _CHAIN_ERRORS:
+        servers = (each.server for each in timeline.series)
+        return next((each for each in servers if _is_chain(timeline, each)), "chain")
+    # A route can delay or cut off calls, but it fills no disk and slows no program.
+    is_of_route = series.signal is Signal.CALL or symptom.effect is Effect.SILENT
+    if symptom.effect is Effect.FAILING and failure:
+        is_of_route = failure.code in _LINK_ERRORS
+    if not is_of_route or _is_chain(timeline, series.server):
+        return series.server
+    for hop in _hops(timeline, series.server):
+        is_shared_delay = (
+            symptom.effect is Effect.SLOW
+            and hop in (series.service, series.relay)
+            and _delayed_share(timeline, symptom, hop) > CERTAIN_SHARE
+        )
+        if is_shared_delay or _has_failed(timeline, hop, symptom):
+            return hop
+    return series.server
+
+
+def _hops(timeline: Timeline, peer: str) -> list[str]:
+    """Return the requesters that call a peer, and then the relays in between."""
+    calls = [e for e in timeline.series if e.server == peer and e.signal is Signal.CALL]
+    return sorted({e.service for e in calls}) + sorted({e.relay for e in calls} - {""})
+
+
+@rule
+def _has_failed(timeline: Timeline, hop: str, symptom: Symptom) -> bool:
+    """Return whether the link of a hop failed for about as long as a symptom lasted."""
+    period_s = symptom.start_s - ONSET_S, symptom.end_s + ONSET_S
+    rows = _calls(timeline, period_s, server=hop)
+    is_of_link = np.array([e.error.startswith(_LINK_ERRORS) for e in timeline.labels])
+    times_s = rows["start_s"][is_of_link[rows["label"]]]
+    return len(times_s) >= MIN_AFFECTED and bool(
+        times_s.min() <= symptom.start_s + ONSET_S
+        and times_s.max() >= symptom.end_s - AFTERMATH_S
+    )
+
+
+def behind_relay(timeline: Timeline, relay: str, at_s: float) -> set[str]:
+    """Return the executors that a requester last reached through a relay, before a time."""
+    rows = _calls(timeline, (at_s - BASELINE_S, at_s), operation=network_tasks.TASK)
+    # Each requester has its own route: a relay reaches its executors directly.
+    is_relayed: dict[tuple[str, str], bool] = {}
+    # Not all calls of a task record a route, so those through the relay come last.
+    uses_relay = np.array([e.relay == relay for e in timeline.series])[rows["series"]]
+    for at in np.lexsort((uses_relay, rows["request_start_s"])).tolist():
+        # A failed call may have had no route at all.
+        if uses_relay[at] or not rows["failed"][at]:
+            series = timeline.series[rows["series"][at]]
+            is_relayed[series.service, series.server] = uses_relay[at]
+    return {server for (_, server), is_behind in is_relayed.items() if is_behind}
+
+
+def is_stall(symptom: Symptom) -> bool:
+    return symptom.series.operation == network_tasks.QUEUE_CHECK
+
+
+def _is_chain(timeline: Timeline, server: str) -> bool:
+    # An executor could take the name of a chain.
+    return server.startswith("chain-") and server not in timeline.services
+
+
+def executes_normally(timeline: Timeline, symptom: Symptom) -> bool:
+    """Return whether the callee of slow calls is known to have run programs as fast as before."""
+    start_s, peer = symptom.start_s, symptom.series.server
+    now, before = (
+        timeline.served({peer}, *each)["request_time_s"]
+        for each in ((start_s, symptom.end_s), (start_s - BASELINE_S, start_s))
+    )
+    if min(len(now), len(before)) < MIN_AFFECTED:
+        return False
+    return bool(np.mean(now >= TIME.limit(median(before))) < _MIN_STALLED_SHARE)

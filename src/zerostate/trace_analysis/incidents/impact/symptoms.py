@@ -1,0 +1,406 @@
+"""The requests behind a change, read from the spans around its start."""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
+from zerostate.trace_analysis.incidents.detector.records import Change
+from zerostate.trace_analysis.incidents.measure.charges import Label, Series, Signal
+from zerostate.trace_analysis.incidents.measure.scales import CALLS, TIME
+from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
+from zerostate.trace_analysis.incidents.measure.statistics import median
+from zerostate.trace_analysis.incidents.measure.summaries import as_requests
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect, scale_of
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    BASELINE_S,
+    CERTAIN_SHARE,
+    LONG_WAIT_S,
+    MIN_AFFECTED,
+    MIN_REQUEST_SLOWDOWN,
+    ONSET_S,
+    STALL_S,
+)
+
+_MAX_SHARE_RATIO: Final = 10
+"""A series takes part in the change of its pool unless its share is this much lower."""
+
+_SLACK_S: Final = 0.001
+"""The times in summaries are rounded."""
+
+
+@dataclass(frozen=True)
+class Symptom:
+    """The abnormal requests of one operation on one subsystem, such as its slow calls to Redis.
+
+    Attributes:
+        rows: The abnormal rows, in time order. For a service that fell silent, its last row.
+        baseline: Earlier healthy rows; empty if the series is new.
+        change: The change that this is a part of, if it comes from detection.
+        is_minor: Whether it belongs to a period that harms no request noticeably.
+    """
+
+    code: int
+    series: Series
+    effect: Effect
+    rows: Array
+    baseline: Array
+    change: Change | None = None
+    until_s: float = 0
+    is_minor: bool = False
+
+    @property
+    def is_open(self) -> bool:
+        return self.change is not None and self.change.is_open
+
+    @property
+    def is_unanswered(self) -> bool:
+        """Whether a traced callee recorded no span for most of these calls."""
+        return self.series.signal is Signal.TRANSIT and median(self.rows["callee"]) < 0
+
+    @property
+    def is_background(self) -> bool:
+        """Whether this is work outside of any request, for which nobody waits."""
+        return bool(self.rows["is_background"].all())
+
+    @cached_property
+    def start_s(self) -> float:
+        return float(self.rows["start_s"][0])
+
+    @property
+    def starts_s(self) -> Array:
+        """The estimated time at which each request first used the subsystem.
+
+        A row records only the start of its longest call. If the total time of the calls does not
+        fit between then and the request's end, the start is moved back by the excess.
+        """
+        rows = self.rows
+        if self.series.signal is not Signal.CALL:
+            return rows["start_s"]
+        overrun_s = rows["start_s"] + self._times_s - self._ends_s
+        earliest_s = np.fmin(rows["start_s"], rows["request_start_s"])
+        return np.asarray(np.fmax(rows["start_s"] - overrun_s, earliest_s))
+
+    @property
+    def last_s(self) -> float:
+        """The time of the last observation, or the end of a silence."""
+        return max(float(self.rows["start_s"][-1]), self.until_s)
+
+    @property
+    def _times_s(self) -> Array:
+        """The time of each row or, for a call without a server span, the time that its caller waited."""
+        times_s = self.rows["time_s"].astype(float)
+        return np.where(np.isnan(times_s), self.rows["step_s"], times_s)
+
+    @cached_property
+    def end_s(self) -> float:
+        return max(float(self._ends_s.max()), self.until_s)
+
+    @property
+    def _ends_s(self) -> Array:
+        rows = self.rows
+        ends_s = rows["start_s"] + self._times_s
+        latest_s = rows["request_start_s"] + rows["request_time_s"]
+        if self.series.signal is Signal.CALL:
+            # The time is that of all calls, some of which may precede the longest.
+            ends_s = np.fmin(
+                ends_s, np.fmax(latest_s, rows["start_s"] + rows["step_s"])
+            )
+        elif self.series.signal is Signal.OWN:
+            # The time of a task is per unit of work, so its step may last longer.
+            steps_s = np.fmin(rows["start_s"] + rows["step_s"], latest_s)
+            ends_s = np.fmax(ends_s, steps_s)
+        return np.asarray(ends_s)
+
+    @cached_property
+    def usual_s(self) -> float:
+        return median(self.baseline["time_s"])
+
+    @cached_property
+    def added_s(self) -> float:
+        return max(0, median(self.rows["time_s"]) - self.usual_s)
+
+    @cached_property
+    def delays_s(self) -> Array:
+        """The time that each row lost."""
+        return np.asarray(np.maximum(self._times_s - self.usual_s, 0))
+
+    @cached_property
+    def impact(self) -> float:
+        """The seconds that were lost, with the costs of failures."""
+        costs = self.delays_s + (
+            0 if self.effect in DELAYS else failure_costs_s(self.rows)
+        )
+        return float((costs * self.rows["weight"]).sum())
+
+
+def failure_costs_s(rows: Array) -> Array:
+    """Return the cost of each failure in seconds, so that failures and delays can be ranked together.
+
+    A failure costs less if its request succeeded anyway.
+    """
+    return np.where(
+        rows["request_failed"] | rows["request_rejected"], LONG_WAIT_S, STALL_S
+    )
+
+
+def label_of(
+    labels: Sequence[Label], rows: Array, weights: Array | None = None
+) -> Label:
+    """Return the most common label (step and error) among the rows with the most common error."""
+    totals = np.bincount(rows["label"], weights)
+    by_error = defaultdict[str, dict[Label, float]](dict)
+    for code in sorted(np.unique(rows["label"]).tolist(), key=labels.__getitem__):
+        by_error[normalise_message(labels[code].error)][labels[code]] = totals[code]
+    own = max(by_error.values(), key=lambda each: sum(each.values()))
+    return max(own, key=own.__getitem__)
+
+
+def symptoms(timeline: Timeline, changes: Sequence[Change]) -> list[Symptom]:
+    """Return the symptoms of changes, one for each series that has abnormal requests."""
+    found: list[Symptom] = []
+    for change in changes:
+        if change.track.effect is Effect.SILENT:
+            found += _of_silence(timeline, change)
+        elif change.track.series.signal is Signal.REQUEST:
+            found += _of_requests(timeline, change)
+        else:
+            found += _of_subsystem(timeline, change)
+    return found
+
+
+def _of_silence(timeline: Timeline, change: Change) -> Iterator[Symptom]:
+    track = change.track.series
+    codes = {
+        code
+        for each, code in timeline.sources.items()
+        if (each[:2], each.signal) == (track[:2], Signal.OWN)
+        and track.operation in ("", each.operation)
+    }
+    times_s = change.start_s - BASELINE_S, change.start_s + _SLACK_S
+    parts = [timeline.during(code, *times_s) for code in sorted(codes)]
+    rows = by_start(np.concatenate([timeline.rows[:0], *parts]))
+    if len(rows) and not _is_start_up(timeline, change, rows):
+        code = int(rows["series"][-1])
+        until_s = min(change.progress.last_s, timeline.end_s)
+        until_s = timeline.end_s if change.is_open else until_s
+        yield Symptom(
+            code, timeline.series[code], Effect.SILENT, rows[-1:], rows, change, until_s
+        )
+
+
+@rule
+def _is_start_up(timeline: Timeline, change: Change, runs: Array) -> bool:
+    """Return whether the runs of a supposed job only preceded the requests of several servers."""
+    origins = np.unique(runs["origin"]).tolist()
+    if not (
+        change.track.series.operation and runs["is_job"].all() and len(origins) > 1
+    ):
+        return False
+    served = timeline.served({timeline.origins[origins[0]].service}, -np.inf, np.inf)
+    served = served[~(served["is_job"] | served["is_background"])]
+    for origin in origins:
+        starts_s = served["start_s"][served["origin"] == origin]
+        if (
+            not len(starts_s)
+            or starts_s[0] < runs["start_s"][runs["origin"] == origin][-1]
+        ):
+            return False
+    return True
+
+
+class _Member(NamedTuple):
+    """The abnormal rows of one series during a change, and its healthy rows before the change."""
+
+    code: int
+    abnormal: Array
+    baseline: Array
+
+
+def _members(timeline: Timeline, change: Change) -> list[_Member]:
+    """Return the series that take part in a change."""
+    track, limits = change.track, dict(change.limits)
+    is_whole = track.series.signal is Signal.REQUEST
+    levels = {}
+    for source, code in sorted(timeline.sources.items()):
+        is_request = is_whole and source.signal is Signal.OWN
+        series = source._replace(signal=Signal.REQUEST) if is_request else source
+        if track.covers(series):
+            levels[code] = limits.get(series, change.level)
+    members, totals = [], []
+    for code, level in sorted(levels.items()):
+        rows = as_requests(timeline.of(code)) if is_whole else timeline.of(code)
+        signal = Signal.REQUEST if is_whole else timeline.series[code].signal
+        is_valid, values = measured(rows, signal, track.effect)
+        is_high = scale_of(signal, track.effect).level(np.nan_to_num(values)) >= level
+        starts_s = rows["request_start_s"]
+        is_before = is_valid & (starts_s < change.start_s - _SLACK_S)
+        is_during = (
+            is_valid & ~is_before & (starts_s <= change.progress.last_s + _SLACK_S)
+        )
+        if (is_during & is_high).any():
+            members.append(
+                _Member(code, rows[is_during & is_high], rows[is_before & ~is_high])
+            )
+            totals.append(float(rows["weight"][is_during].sum()))
+    # The other series of a pool have their usual few failures and stalls meanwhile.
+    hits = [float(each.abnormal["weight"].sum()) for each in members]
+    return [
+        member
+        for member, own, total in zip(members, hits, totals, strict=True)
+        if own / total * _MAX_SHARE_RATIO >= sum(hits) / sum(totals)
+    ]
+
+
+def _of_subsystem(timeline: Timeline, change: Change) -> Iterator[Symptom]:
+    effect = change.track.effect
+    for code, abnormal, baseline in _members(timeline, change):
+        # A call that fails just as often in successful requests is not why they fail.
+        is_handled = baseline["has_failed_span"] & ~baseline["has_error"]
+        is_usual = len(baseline) >= MIN_AFFECTED and is_handled.mean() >= CERTAIN_SHARE
+        if effect is not Effect.FAILING or not is_usual:
+            yield Symptom(
+                code, timeline.series[code], effect, abnormal, baseline, change
+            )
+
+
+def _of_requests(timeline: Timeline, change: Change) -> Iterator[Symptom]:
+    """Yield the symptoms of slow or failed requests, at the call or code that accounts for them.
+
+    If no single part of their traces does, the symptom is attributed to the requests' own service.
+    """
+    effect = change.track.effect
+    for code, abnormal, healthy in _members(timeline, change):
+        series = timeline.series[code]
+        if effect is Effect.SLOW:
+            series = series._replace(signal=Signal.REQUEST)
+        located = _located(timeline, change, abnormal, healthy)
+        if located and _is_other_route(timeline, located, abnormal, healthy):
+            continue
+        yield located or Symptom(code, series, effect, abnormal, healthy, change)
+
+
+@rule
+def _is_other_route(
+    timeline: Timeline, located: Symptom, abnormal: Array, healthy: Array
+) -> bool:
+    """Return whether a proxy's slow requests merely go to an operation that was never faster."""
+    own = timeline.series[int(abnormal["series"][0])]
+    if located.effect is not Effect.SLOW or located.series[:3] == own[:3]:
+        return False
+    served = timeline.of(timeline.own(located.code))
+    times_s = served["request_time_s"]
+    earlier_s = times_s[served["start_s"] < located.start_s - ONSET_S]
+    now_s = median(located.rows["request_time_s"])
+    is_slower = len(earlier_s) > 0 and now_s >= MIN_REQUEST_SLOWDOWN * median(earlier_s)
+    now, before = (
+        len(np.unique(_below(timeline, each)["request"])) / len(each)
+        for each in (abnormal, healthy)
+    )
+    return not is_slower and now < before + 0.5
+
+
+def _below(timeline: Timeline, requests: Array) -> Array:
+    """Return the rows of requests and of all that they called, except for their messages."""
+    rows = timeline.rows[np.isin(timeline.rows["trace_low"], requests["trace_low"])]
+    is_message = np.array(
+        [e.signal in (Signal.QUEUE, Signal.RECEIPT) for e in timeline.series]
+    )
+    is_receipt = np.array([each.signal is Signal.RECEIPT for each in timeline.series])
+    consumers = rows["request"][is_receipt[rows["series"]]]
+    rows = rows[~is_message[rows["series"]]]
+    is_below, keys = np.isin(rows["request"], requests["request"]), requests["request"]
+    is_awaited = ~np.isin(rows["request"], consumers)
+    while (is_new := np.isin(rows["caller"], keys) & is_awaited & ~is_below).any():
+        is_below |= is_new
+        keys = rows["request"][is_new]
+    return np.asarray(rows[is_below])
+
+
+@rule
+def _located(
+    timeline: Timeline, change: Change, abnormal: Array, healthy: Array
+) -> Symptom | None:
+    """Return the series that accounts for most of the difference between two sets of requests."""
+    effect, size = change.track.effect, len(timeline.series)
+    if effect is Effect.SLOW and min(len(healthy), len(abnormal)) < MIN_AFFECTED:
+        return None
+    now, before = _below(timeline, abnormal), _below(timeline, healthy)
+
+    def per_request(rows: Array, requests: Array) -> Array:
+        values = np.nan_to_num(rows["time_s"])
+        if effect is Effect.FAILING:
+            values = rows["failed"] | rows["has_failed_span"] & (requests is healthy)
+        return np.asarray(
+            np.bincount(rows["series"], values, size) / max(len(requests), 1)
+        )
+
+    added = per_request(now, abnormal) - per_request(before, healthy)
+    total = 1.0
+    if effect is Effect.SLOW:
+        total = float(abnormal["time_s"].mean() - healthy["time_s"].mean())
+    code = int(added.argmax())
+    if added[code] < total / 2:
+        return None
+    rows, baseline = now[now["series"] == code], before[before["series"] == code]
+    if effect is Effect.FAILING:
+        rows = rows[rows["failed"]]
+    else:
+        is_slow = rows["time_s"] >= TIME.limit(median(baseline["time_s"]))
+        rows = rows[is_slow] if is_slow.any() else rows
+    if not len(baseline):
+        # The dependency is new, so the earlier requests made no call to it.
+        baseline = healthy.copy()
+        baseline["time_s"] = baseline["calls"] = 0
+    return Symptom(code, timeline.series[code], effect, rows, baseline, change)
+
+
+def makes_more_calls(rows: Array, baseline: Array) -> bool:
+    """Return whether a slowdown comes from more calls per request, rather than from slower calls."""
+    calls, usual = median(rows["calls"]), max(1, median(baseline["calls"]))
+    slowdown = median(rows["time_s"]) / max(median(baseline["time_s"]), 1e-6)
+    is_new = not baseline["calls"].any()
+    return bool(calls >= CALLS.limit(usual)) and (
+        is_new or (calls / usual) ** 2 >= slowdown
+    )
+
+
+def are_retries(rows: Array, baseline: Array) -> bool:
+    """Return whether requests make more calls than usual, and now have failed ones."""
+    return median(rows["calls"]) > max(1, median(baseline["calls"])) and (
+        median(rows["has_error"] * 1) > median(baseline["has_error"] * 1)
+    )
+
+
+def measured(rows: Array, signal: Signal, effect: Effect) -> tuple[Array, Array]:
+    """Return a mask of the valid rows, and the value by which `effect` is measured in each row.
+
+    The value is a duration, a number of calls, or 1 for a failure or rejection.
+    """
+    is_own = signal is Signal.OWN
+    if effect is Effect.FAILING:
+        return np.ones(len(rows), bool), rows["failed"].astype(float)
+    if effect is Effect.REJECTING:
+        return np.ones(len(rows), bool), rows["rejected"].astype(float)
+    # A failure may end a step early or late, which says nothing about its speed.
+    is_valid = ~rows["request_failed" if is_own else "failed"]
+    values = rows["time_s" if effect is Effect.SLOW else "calls"].astype(float)
+    return is_valid & ~np.isnan(values), values
+
+
+def fails_with(timeline: Timeline, symptom: Symptom, pattern: str) -> bool:
+    """Return whether a pattern matches the errors of most of a symptom's failures."""
+    codes, counts = np.unique(symptom.rows["label"], return_counts=True)
+    matches = sum(
+        count
+        for code, count in zip(codes.tolist(), counts.tolist(), strict=True)
+        if re.search(pattern, timeline.labels[code].error)
+    )
+    return symptom.effect is Effect.FAILING and 2 * matches > len(symptom.rows)

@@ -1,0 +1,48 @@
+"""The holds of the changes whose spans show no incident."""
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from zerostate.trace_analysis.incidents.detector.records import Change, Hold
+from zerostate.trace_analysis.incidents.episodes.episode import Episode
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import define
+from zerostate.trace_analysis.incidents.shared.thresholds import EXPLAINED_S
+
+_REASONS: Final = {
+    "minor": define(
+        "held_as_minor",
+        "Its spans show only a few stray requests, or delays that nobody notices. It is"
+        " examined again while it lasts.",
+    ),
+    "warm_up": define(
+        "held_as_warm_up",
+        "Only new processes were slow, mildly, and less so as they aged. It becomes an"
+        " incident if that does not end.",
+    ),
+    "no_impact": define(
+        "held_without_impact",
+        "Its spans show only expected outcomes, or requests that were never faster. It is"
+        " examined again while it lasts.",
+    ),
+}
+"""The results of `harmless.excuse_of`. The last is for changes without any symptom."""
+
+
+@rule
+def excused(
+    changes: Mapping[str, Change],
+    incidents: Iterable[Incident],
+    episodes: Iterable[Episode],
+) -> list[tuple[Change, Hold]]:
+    """Return a hold for each change whose spans were examined and did not justify an incident."""
+    reported = {change.key for each in incidents for change in each.changes}
+    rules = {key: e.excuse for e in episodes for key in e.changes if e.excuse}
+    found = []
+    for key, change in changes.items():
+        if key not in reported:
+            name = rules.get(key, "no_impact")
+            until_s = change.progress.last_s + EXPLAINED_S
+            found.append((change, Hold(name, _REASONS[name](), until_s)))
+    return found

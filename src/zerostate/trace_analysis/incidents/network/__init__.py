@@ -1,1 +1,0 @@
-"""The task network in conventional terms, so that the same detection applies to it."""

@@ -1,0 +1,96 @@
+"""Blames: the subsystem that is responsible for a symptom, and its mechanism."""
+
+from collections.abc import Sequence
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from zerostate.trace_analysis.incidents.impact.losses import Demand
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
+from zerostate.trace_analysis.incidents.measure.contrast import Confinement
+from zerostate.trace_analysis.incidents.measure.saturation import (
+    Meters,
+    Periods,
+    Saturation,
+)
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.shared.facts import Fact, fact, listed
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    BASELINE_S,
+    MIN_BASELINE,
+)
+
+
+class Mechanism(StrEnum):
+    DEPLOYMENT = "deployment"
+    POOL = "pool_exhaustion"
+    STOPPED = "stopped"
+    MORE_CALLS = "more_calls"
+    INSTANCE = "instance"
+    HOST = "host"
+    ZONE = "zone"
+    STALLED_CALLER = "stalled_caller"
+    CONTENTION = "contention"
+    BLOCKED = "blocked"
+    CONCURRENCY_LIMIT = "concurrency_limit"
+    MORE_LOAD = "more_load"
+    HANGING = "hanging"
+    DELAYED_CALLER = "delayed_caller"
+    SATURATION = "saturation"
+    NAME_RESOLUTION = "name_resolution"
+    CACHE_MISSES = "cache_misses"
+
+
+PLACES: Final = (Mechanism.INSTANCE, Mechanism.HOST, Mechanism.ZONE)
+"""Their values are the names of fields of `Origin`, narrowest first."""
+
+
+class Blame(NamedTuple):
+    """A symptom with its cause. `values` are the versions, instances, hosts or zones, if any."""
+
+    symptom: Symptom
+    server: str
+    mechanism: Mechanism | None = None
+    values: tuple[str, ...] = ()
+    proof: Confinement | None = None
+    demand: Demand | None = None
+
+    @property
+    def value(self) -> str:
+        return listed(self.values) if self.values else ""
+
+    @property
+    def place(self) -> Fact:
+        kind = "version" if self.mechanism is Mechanism.DEPLOYMENT else self.mechanism
+        return fact("place", kind=str(kind), count=len(self.values), names=self.values)
+
+
+def periods_of(symptoms: Sequence[Symptom]) -> Periods:
+    start_s = min(each.start_s for each in symptoms)
+    end_s = max(each.end_s for each in symptoms)
+    return Periods((start_s, end_s), (start_s - 2 * BASELINE_S, start_s))
+
+
+def saturations(
+    timeline: Timeline, meters: Meters, origins: Array, periods: Periods
+) -> list[Saturation]:
+    """Return the resources, such as CPU, that were saturated only in the affected processes.
+
+    They are compared with the healthy instances of the same services.
+    """
+    codes, counts = np.unique(origins[origins >= 0], return_counts=True)
+    affected = {
+        timeline.origins[code]: count
+        for code, count in zip(codes.tolist(), counts.tolist(), strict=True)
+    }
+    services = {each.service for each in affected}
+    instances = {each.instance for each in affected}
+    served = timeline.served(services, *periods.during_s)["origin"]
+    healthy = [
+        timeline.origins[code]
+        for code in np.flatnonzero(np.bincount(served) >= MIN_BASELINE).tolist()
+        if timeline.origins[code].instance not in instances
+    ]
+    return meters.saturations(affected, healthy, periods)

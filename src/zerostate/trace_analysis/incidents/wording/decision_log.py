@@ -1,0 +1,309 @@
+"""The text of logged decisions.
+
+It has names, times and figures, but no messages or attribute values, because no deletion
+reaches the stack's log.
+"""
+
+import logging
+from collections.abc import Collection, Mapping
+from datetime import UTC, datetime, timedelta
+from functools import singledispatch
+from itertools import islice
+from typing import Final, NamedTuple, SupportsFloat
+
+import numpy as np
+
+from zerostate._base.redaction.messages import without_secrets
+from zerostate.trace_analysis.incidents.detector.gaps import Gap
+from zerostate.trace_analysis.incidents.detector.materiality import Suspicion
+from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Reason
+from zerostate.trace_analysis.incidents.episodes.episode import Episode
+from zerostate.trace_analysis.incidents.grouping.group import Group
+from zerostate.trace_analysis.incidents.holds.harm import Excuse
+from zerostate.trace_analysis.incidents.holds.situation import Situation
+from zerostate.trace_analysis.incidents.impact.losses import Loss
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident, Severity
+from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
+from zerostate.trace_analysis.incidents.measure.charges import Series
+from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.incidents.measure.statistics import quantile
+from zerostate.trace_analysis.incidents.measure.tracks import Track
+from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.search.blame import Blame
+from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.shared.decisions import Consultation
+from zerostate.trace_analysis.incidents.shared.facts import Fact
+
+_MAX_ITEMS: Final = 8
+"""The described items of a collection, which keeps a line readable."""
+
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+_TIMESTAMPS_S: Final = 10**8, 10**11
+"""A number in this range is a Unix time. No duration or count of a rule is as large."""
+
+
+class Decision(NamedTuple):
+    """The attribute ``decision`` of a log record.
+
+    Attributes:
+        subject: What was judged, without the figures that change from round to round.
+        inputs: The description of each argument of the rule.
+        applies: Whether the rule found, merged, held or rejected something.
+    """
+
+    rule: str
+    subject: str
+    inputs: Mapping[str, str]
+    verdict: str
+    applies: bool
+
+
+class _Description(NamedTuple):
+    identity: str = ""
+    text: str = ""
+
+
+def describe(record: logging.LogRecord) -> bool:
+    """Format the rule call that a log record carries as its message. This is a logging filter."""
+    call = vars(record).pop("consultation", None)
+    if not isinstance(call, Consultation):
+        return True
+    arguments = {
+        name.lstrip("_"): _safe_description(each)
+        for name, each in call.arguments.items()
+    }
+    decision = Decision(
+        rule=call.rule,
+        subject="; ".join(
+            each.identity for each in arguments.values() if each.identity
+        ),
+        inputs={name: each.text for name, each in arguments.items() if each.text},
+        verdict=_safe_description(call.result).text or "nothing",
+        applies=call.applies,
+    )
+    inputs = "; ".join(f"{name}: {text}" for name, text in decision.inputs.items())
+    record.decision = decision
+    record.msg = "rule %s %s: %s <- %s"
+    record.args = (
+        call.rule,
+        "decides" if call.applies else "passes",
+        decision.verdict,
+        inputs,
+    )
+    return True
+
+
+def _safe_description(value: object) -> _Description:
+    """Describe a value without secrets, or name the exception that prevented it."""
+    try:
+        identity, text = _description(value)
+    except Exception as error:  # noqa: BLE001  # an error in a log filter would fail the rule
+        return _Description(text=f"<{type(error).__name__}>")
+    return _Description(without_secrets(identity), without_secrets(text))
+
+
+def _number(value: float) -> str:
+    if _TIMESTAMPS_S[0] <= value <= _TIMESTAMPS_S[1]:
+        return f"{_EPOCH + timedelta(seconds=float(value)):%Y-%m-%dT%H:%M:%SZ}"
+    return f"{value:.6g}"
+
+
+def _since(name: str, start_s: float, **figures: object) -> _Description:
+    return _with_figures(f"{name} from {_number(start_s)}", **figures)
+
+
+def _with_figures(identity: str, **figures: object) -> _Description:
+    texts = {name: _description(value).text for name, value in figures.items()}
+    listed = ", ".join(f"{name}={text}" for name, text in texts.items() if text)
+    return _Description(identity, f"{identity} ({listed})" if listed else identity)
+
+
+def _name(series: Series) -> str:
+    parts = (
+        series.environment,
+        series.service,
+        series.operation,
+        series.signal,
+        series.subsystem,
+    )
+    return " | ".join(filter(None, parts))
+
+
+@singledispatch
+def _description(value: object) -> _Description:
+    """Describe a collection. Context, such as a timeline, is omitted."""
+    if isinstance(value, dict):
+        return _collection(value.items())
+    if isinstance(value, set):
+        return _collection(sorted(value))
+    if type(value) is list or type(value) is tuple:
+        return _collection(value)
+    return _Description()
+
+
+def _collection(items: Collection[object]) -> _Description:
+    parts = [_description(each) for each in islice(items, _MAX_ITEMS)]
+    texts = [each.text for each in parts if each.text]
+    if not texts:
+        return _Description()
+    if len(items) > _MAX_ITEMS:
+        texts.append(f"and {len(items) - _MAX_ITEMS} more")
+    return _Description(parts[0].identity, f"[{', '.join(texts)}]")
+
+
+@_description.register(int)
+@_description.register(float)
+@_description.register(np.number)
+@_description.register(np.bool_)
+def _scalar(value: SupportsFloat) -> _Description:
+    if isinstance(value, bool | np.bool_):
+        return _Description(text="yes" if value else "no")
+    return _Description(text=_number(float(value)))
+
+
+@_description.register
+def _string(value: str) -> _Description:
+    return _Description(str(value), str(value))
+
+
+@_description.register(np.ndarray)
+def _observations(rows: Array) -> _Description:
+    if not (len(rows) and rows.dtype.names):
+        return _Description()
+    median_s = quantile(np.nan_to_num(rows["time_s"]), rows["weight"])
+    count = _number(rows["weight"].sum())
+    return _Description(text=f"{count} with a median of {median_s:.3g} s")
+
+
+@_description.register
+def _track(track: Track) -> _Description:
+    return _with_figures(f"{_name(track.series)} {track.symptom or track.effect}")
+
+
+@_description.register
+def _suspicion(suspicion: Suspicion) -> _Description:
+    return _since(
+        _track(suspicion.track).identity,
+        suspicion.window["start_s"][0],
+        step_s=suspicion.step_s,
+        evidence=suspicion.evidence,
+        window=suspicion.window,
+        abnormal=suspicion.abnormal,
+        baseline=suspicion.baseline,
+    )
+
+
+@_description.register
+def _gap(gap: Gap) -> _Description:
+    return _since("gap", gap.last_s, usual_s=gap.usual_s, wait_s=gap.wait_s)
+
+
+@_description.register
+def _change(change: Change) -> _Description:
+    return _since(
+        _track(change.track).identity,
+        change.start_s,
+        last=change.progress.last_s,
+        status=change.progress.status,
+        usual_gap_s=change.usual_gap_s,
+    )
+
+
+@_description.register
+def _situation(situation: Situation) -> _Description:
+    change = _change(situation.change)
+    context = _with_figures(
+        change.text,
+        now=situation.now_s,
+        earlier_changes=len(situation.earlier),
+        service_is_running=situation.signs.of_service,
+        environment_is_running=situation.signs.of_environment,
+    )
+    return _Description(change.identity, context.text)
+
+
+@_description.register
+def _excuse(excuse: Excuse) -> _Description:
+    return _hold(excuse.hold)
+
+
+@_description.register
+def _hold(hold: Hold) -> _Description:
+    return _with_figures(
+        hold.rule, until=hold.until_s, final=hold.is_final, listed=hold.is_listed
+    )
+
+
+@_description.register
+def _symptom(symptom: Symptom) -> _Description:
+    name = f"{_name(symptom.series)} {symptom.effect}"
+    return _since(
+        name, symptom.start_s, abnormal=symptom.rows, baseline=symptom.baseline
+    )
+
+
+@_description.register
+def _loss(loss: Loss) -> _Description:
+    name = f"{_name(loss.series)} {loss.effect}"
+    return _since(
+        name, loss.start_s, until=loss.end_s, abnormal=loss.rows, lost_s=loss.lost_s
+    )
+
+
+@_description.register
+def _scene(scene: Scene) -> _Description:
+    losses = _collection(scene.losses)
+    return _Description(losses.identity, f"losses={len(scene.losses)}")
+
+
+@_description.register
+def _blame(blame: Blame) -> _Description:
+    return _since(blame.server, blame.symptom.start_s, mechanism=blame.mechanism)
+
+
+@_description.register
+def _group(group: Group) -> _Description:
+    return _since(group.server, group.start_s, impact=group.loss)
+
+
+@_description.register
+def _case(case: Case) -> _Description:
+    return _with_figures(_blame(case.blame).identity, symptom=case.main)
+
+
+@_description.register
+def _reason(reason: Reason) -> _Description:
+    return _with_figures(reason.kind, cause=reason.cause)
+
+
+@_description.register
+def _fact(fact: Fact) -> _Description:
+    return _with_figures(fact.kind)
+
+
+@_description.register
+def _episode(episode: Episode) -> _Description:
+    return _since(
+        f"{episode.subsystem} {episode.effect}",
+        episode.start_s,
+        until=episode.end_s,
+        mechanism=episode.mechanism,
+        requests=episode.requests,
+        failed=episode.failed_requests,
+    )
+
+
+@_description.register
+def _incident(incident: Incident) -> _Description:
+    return _collection(incident.episodes)
+
+
+@_description.register
+def _severity(severity: Severity) -> _Description:
+    return _with_figures("severity", **severity._asdict())
+
+
+@_description.register
+def _record(record: Record) -> _Description:
+    return _with_figures(f"incident {record.id}", state=record.state)

@@ -1,0 +1,186 @@
+"""The summary of an incident: its state, duration, circumstance and consequence."""
+
+from collections.abc import Sequence
+from functools import partial
+from itertools import accumulate
+
+from zerostate.trace_analysis.error_groups.fingerprint import message_key
+from zerostate.trace_analysis.incidents.detector.records import Change, Reason, Status
+from zerostate.trace_analysis.incidents.impact.losses import is_similar
+from zerostate.trace_analysis.incidents.impact.sentences import (
+    MAX_SUMMARY_CHARS,
+    released_summary_of,
+    summary_of,
+)
+from zerostate.trace_analysis.incidents.lifecycle.incident import (
+    OF_THE_REQUESTS,
+    Incident,
+    extent_s,
+)
+from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES, Effect
+from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.shared.facts import (
+    Fact,
+    Statement,
+    fact,
+    shorten_error,
+)
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    AFTERMATH_S,
+    QUIET_S,
+    STEP_S,
+)
+
+
+def narrate(incident: Incident, status: Status) -> str:
+    main = incident.main
+    stated = [each for each in main.reasons if each.is_stated]
+    circumstance = _with_exception(main.circumstance, stated)
+    observation = f"{lead_of(incident, status)}{circumstance}{lately_of(incident)}"
+    has_error = bool(message_key(main.error))
+    if not main.is_period:
+        ending = f"{_consequence(incident)}{sequel_of(incident)}"
+        return released_summary_of(
+            observation, ending, incident.reasons, has_error=has_error
+        )
+    ending = sequel_of(incident)
+    is_explained = incident.reasons or main.mechanism or has_error or ending
+    if main.operations and not is_explained:
+        ending = f" {fact('no_reason')}"
+    elif main.mechanism is Mechanism.STALLED_CALLER and not (
+        incident.reasons or ending
+    ):
+        # The observation quotes only one part of the requests, which would seem to be at fault.
+        ending = f" {main.evidence}"
+    harm = f"{harmed} " if (harmed := harm_of(incident)) else ""
+    return summary_of(harm, observation, ending, incident.reasons, has_error=has_error)
+
+
+def harm_of(incident: Incident) -> Fact | None:
+    """Return the harmed requests, out of all requests if the spans show that number."""
+    consequence = _consequence(incident)
+    if not isinstance(consequence, Fact):
+        return None
+    verb = {"failed": "failed", "never_ended": "did not end"}.get(consequence.kind)
+    values = {"noun": "request", "state": verb, **consequence.values}
+    first, *others = incident.counted
+    is_counted = not (others or incident.outlasts_spans or incident.is_estimate)
+    total = round(first.served) if is_counted else 0
+    return fact("harm", **values, total=total, is_passive=not verb)
+
+
+def _with_exception(statement: Statement, reasons: Sequence[Reason]) -> Statement:
+    # Only the reason stores an exception, so that a deletion of logs can remove it.
+    for each in reasons:
+        if each.kind == "exception" and isinstance(statement, Fact):
+            return statement.revised("failure", error=each.value("error"))
+    return statement
+
+
+def lead_of(incident: Incident, status: Status) -> Fact:
+    """Return the subject and its state, with the time for which it has had that state."""
+    main, start_s, end_s, slow_s = incident.main, incident.start_s, incident.end_s, 0.0
+    has_paused = False
+    delays = [e for e in incident.changes if e.track.effect in DELAYS]
+    if main.effect is Effect.SILENT and incident.episodes[0].effect is not main.effect:
+        start_s = main.start_s
+    elif main.effect in FAILURES:
+        failures = [e for e in incident.changes if e.track.effect in FAILURES]
+        first_s = min(filter(None, (e.failing_s for e in incident.episodes)), default=0)
+        resumed_s = _resumed_s(failures) if delays else 0
+        if status is Status.ONGOING:
+            first_s = max(first_s, resumed_s)
+        else:
+            has_paused = bool(resumed_s)
+        lead_s, lag_s = (
+            (STEP_S, STEP_S) if main.is_period and delays else (QUIET_S, AFTERMATH_S)
+        )
+        if first_s - start_s > lead_s:
+            start_s, slow_s = first_s, first_s - start_s
+        last_s = max((each.progress.end_s for each in failures), default=end_s)
+        if status is not Status.ONGOING and end_s - last_s > lag_s:
+            end_s, slow_s = last_s, (incident.end_s - incident.start_s) * bool(delays)
+    before_s, after_s = incident.failures_around_s
+    if before_s or after_s:
+        start_s, end_s = extent_s(delays)
+        start_s, end_s = max(start_s, incident.start_s), min(end_s, incident.end_s)
+    stage = partial(
+        fact,
+        count=main.subject.values.get("count", 1),
+        is_ongoing=status is Status.ONGOING,
+        is_minimum=status in (Status.ADOPTED, Status.NO_DATA),
+    )
+    lead = stage(
+        "lead",
+        subject=main.subject,
+        state=main.state,
+        length_s=end_s - start_s,
+        slow_s=slow_s,
+        is_amid=end_s < incident.end_s,
+        before_s=before_s,
+        then=stage("then_failing", length_s=after_s) if after_s else None,
+        is_intermittent=has_paused
+        or sum(a < end_s and b > start_s for a, b in incident.periods_s) > 1,
+    )
+    return lead.revised("lead", is_ongoing=False, is_minimum=False) if after_s else lead
+
+
+def _resumed_s(changes: Sequence[Change]) -> float:
+    """Return when one of some changes last began well after all earlier ones had ended, or 0."""
+    ordered = sorted(changes, key=lambda each: each.start_s)
+    ends_s = accumulate((each.progress.end_s for each in ordered), max)
+    pairs = zip(ends_s, ordered[1:], strict=False)
+    return max(
+        (
+            later.start_s
+            for end_s, later in pairs
+            if later.start_s > end_s + AFTERMATH_S
+        ),
+        default=0,
+    )
+
+
+def lately_of(incident: Incident) -> Statement:
+    """Qualify the times of the first minutes if they have changed since."""
+    main = incident.main
+    if not incident.outlasts_spans or main.effect is not Effect.SLOW:
+        return ""
+    if main.chart.series.signal is Signal.QUEUE:
+        return "" if main.mechanism is Mechanism.STOPPED else fact("at_first")
+    own = [each for each in incident.changes if each.track == main.track]
+    if not own or main.track.series.signal is not main.chart.series.signal:
+        return fact("at_first")
+    recent_s = max(own, key=lambda each: each.progress.last_s).progress.recent_s
+    return (
+        "" if is_similar(recent_s, main.time_s) else fact("at_first", recent_s=recent_s)
+    )
+
+
+def sequel_of(incident: Incident) -> str:
+    """Return a sentence about the last minutes of an incident that has ended."""
+    if incident.is_open or not (latest := incident.development):
+        return ""
+    values = (each.text for each in latest.reasons if each.kind in OF_THE_REQUESTS)
+    symptom = _with_exception(latest.causes[0].symptom, latest.reasons)
+    text = next(values, "") or str(symptom)
+    text = text[:1].lower() + text[1:] if text.startswith("The ") else text
+    return f" {fact('later', symptom=shorten_error(text, MAX_SUMMARY_CHARS // 3))}"
+
+
+def _consequence(incident: Incident) -> Statement:
+    (requests, failed), effect = incident.requests, incident.main.effect
+    counted = partial(fact, count=failed or requests, is_estimate=incident.is_estimate)
+    if failed and effect is Effect.HANGING:
+        return counted("never_ended")
+    if failed and effect is not Effect.REJECTING:
+        others = "slow" if effect in DELAYS else "others"
+        return counted("failed", **{others: requests - failed})
+    noun, state = "request", "slow" if effect in DELAYS else "affected"
+    if effect is Effect.LOGGING:
+        noun, state = "record", "logged"
+    elif incident.main.chart.series.signal is Signal.QUEUE:
+        noun, state = "message", "delayed"
+    elif failed:
+        state = "rejected"
+    return counted("affected", noun=noun, state=state) if requests else "."

@@ -1,0 +1,91 @@
+"""The title of an incident: its subject and its symptom, without addresses or statements."""
+
+import re
+from typing import Final
+
+from zerostate.trace_analysis.incidents.detector.records import Status
+from zerostate.trace_analysis.incidents.episodes.episode import Episode
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
+from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect, Track
+from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
+
+MAX_TITLE_CHARS: Final = 80
+
+_SYSTEMS: Final = {"mongodb": "MongoDB", "mysql": "MySQL", "postgresql": "PostgreSQL"}
+"""The database systems whose names need more than a capital letter."""
+
+_ADDRESS: Final = re.compile(r"[.:/]")
+
+_CHANGES: Final[dict[str, str]] = {
+    Effect.SLOW: "became slower",
+    Effect.MORE_CALLS: "made more calls",
+    Effect.FAILING: "had failures",
+    Effect.REJECTING: "rejected requests",
+    Effect.HANGING: "had unfinished requests",
+    Effect.LOGGING: "logged errors",
+    Effect.SILENT: "went quiet",
+    "traffic_loss": "received fewer requests",
+}
+
+
+def change_title(track: Track) -> str:
+    """Return the title of a change that is on hold."""
+    series = track.series
+    subject = fact(
+        "resource", name=series.service or series.server, part=series.operation
+    )
+    return f"{subject} {_CHANGES.get(track.symptom, _CHANGES[track.effect])}"
+
+
+def title_of(incident: Incident, status: Status) -> str:
+    """Return a title of at most `MAX_TITLE_CHARS`. A long subject is truncated."""
+    main, subject = incident.main, _subject(incident.main)
+    _, failing_s = incident.failures_around_s
+    only_fails = status is Status.ONGOING and failing_s > 0
+    is_slow = main.effect in DELAYS and not only_fails
+    state = main.state
+    if main.is_period and isinstance(state, Fact):
+        # The evidence for these comes and goes while a fault stays the same.
+        state = state.revised("state", pressures=())
+    predicate = str(
+        fact(
+            "predicate",
+            count=subject.values.get("count", 1),
+            state="failing" if only_fails else state,
+            is_ongoing=status is Status.ONGOING,
+            is_release=main.mechanism is Mechanism.DEPLOYMENT,
+            has_failures=incident.requests[1] > 0 and is_slow,
+        )
+    )
+    text, max_chars = str(subject), MAX_TITLE_CHARS - len(predicate) - 1
+    if len(text) > max_chars:
+        text = f"{text[: max_chars - 1]}…"
+    return f"{text} {predicate}"
+
+
+def _subject(episode: Episode) -> Fact:
+    subject, caller = episode.subject, episode.chart.series.service
+    name = str(subject.values.get("name", ""))
+    kind = next((each.kind for each in episode.causes if each.name == name), "service")
+    if kind == "service" or not _ADDRESS.search(name):
+        # The part is an instance or an operation, which may be an address or a statement.
+        subject = subject.revised(subject.kind, part=None)
+    elif kind == "queue":
+        subject = subject.revised(subject.kind, name=re.split("[:/]", name)[-1])
+    else:
+        count = subject.values.get("count", 1)
+        system, is_database, _ = name.partition("://")
+        system = _SYSTEMS.get(system, system.capitalize()) if is_database else ""
+        # Without spans, the caller is unknown, and the chart repeats the address.
+        subject = fact(
+            "unnamed",
+            kind=kind,
+            count=count,
+            is_plural=count != 1,
+            system=system,
+            caller="" if caller == name else caller,
+        )
+    return (
+        fact("part", subject=subject) if episode.subject.values.get("part") else subject
+    )

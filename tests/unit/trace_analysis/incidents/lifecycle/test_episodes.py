@@ -1,0 +1,131 @@
+"""Tests of which episodes are one incident, and of what it takes from each."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from kit.stack.incidents import causes, mechanism, seconds
+from kit.stack.recording import MYSQL, Recording
+from zerostate.stack.otlp import SpanKind
+from zerostate.trace_analysis.incidents.detector.records import (
+    Change,
+    Progress,
+    Query,
+    Reason,
+)
+from zerostate.trace_analysis.incidents.episodes.outlines import outline
+from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
+from zerostate.trace_analysis.incidents.lifecycle.remainders import unexplained
+from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
+from zerostate.trace_analysis.incidents.measure.summaries import Summary
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
+
+
+@pytest.mark.parametrize(
+    ("rollback_s", "expected"), [(140, ["deployment", None]), (400, ["deployment"])]
+)
+def test_failures_after_a_rollback_are_not_the_releases(rollback_s, expected):
+    spans = Recording()
+    for at in range(400):
+        resource = {"service.version": "2" if 100 <= at < rollback_s else "1"}
+        is_failing = 100 <= at < 140 or 240 <= at < 270
+        spans.add("web GET", at, error="500" if is_failing else None, resource=resource)
+
+    assert [mechanism(each) for each in spans.incidents(400)] == expected
+
+
+def test_reason_about_the_requests_of_a_minor_episode_is_not_the_incidents():
+    series = Series("", "web", "GET", Signal.OWN, "web", "web")
+    change = Change(
+        track=Track(series, Effect.SLOW),
+        step_s=10,
+        start_s=0,
+        alarm_s=10,
+        checkpoints=(Progress(100, 50, 50, 100),),
+        usual_gap_s=1,
+    )
+    reasons = [Reason(e, e, "", Query("traces", "")) for e in ("line", "memory")]
+    main = replace(outline(change), requests=100)
+    minor = replace(main, requests=3, reasons=tuple(reasons))
+
+    assert Incident([main, minor], [change]).reasons == reasons[1:]
+    assert Incident([minor], [change]).reasons == reasons
+
+
+def test_one_slow_request_beside_a_fault_is_no_incident():
+    spans = Recording()
+    for at in range(300):
+        count = 40 if 100 <= at < 160 else 1
+        top = spans.add("web GET /list", at, count * 0.01 + 0.002)
+        for number in range(count):
+            fields = {"parent": top, "kind": SpanKind.CLIENT, "facts": MYSQL}
+            spans.add("web SELECT", at + number * 0.01, 0.01, **fields)
+    for at in range(0, 300, 5):
+        spans.query("web GET /one", at, 0.3 if at == 135 else 0.01)
+
+    assert [causes(each)[0] for each in spans.incidents(300)] == ["web"]
+
+
+@pytest.mark.parametrize(("weight", "count"), [(5, 0), (50, 1)])
+@pytest.mark.parametrize(
+    "kind", [(Signal.LOG, Effect.LOGGING), (Signal.REQUEST, Effect.SLOW)]
+)
+def test_rest_after_an_incident_needs_ten_records_or_requests(kind, weight, count):
+    def change(signal, effect, *checkpoints):
+        return Change(
+            track=Track(Series("", "web", "GET", signal, "web", "web"), effect),
+            step_s=10,
+            start_s=0,
+            alarm_s=10,
+            checkpoints=checkpoints,
+            usual_gap_s=1,
+            odds=(1, -1),
+        )
+
+    fault = Progress(100, 100, 100, 100, weight=100)
+    failures = change(Signal.OWN, Effect.FAILING, fault)
+    later = Progress(400, 400, 400, 400, weight=100 + weight)
+    secondary = change(*kind, fault, later)
+    incident = Incident([outline(failures)], [failures])
+
+    expired = SimpleNamespace(summary=lambda *_: Summary())
+
+    assert len(list(unexplained([secondary], [incident], expired))) == count
+
+
+@pytest.mark.parametrize(
+    ("hosts", "gap_s", "expected"),
+    [
+        ("ba", 5, ["a"]),
+        ("bb", 5, ["a", "jobs"]),
+        ("aa", 5, ["a", "jobs"]),
+        ("ba", 1, ["a", "jobs"]),
+    ],
+    ids=["moves there", "elsewhere", "old version was fast there", "not small"],
+)
+def test_slow_host_explains_a_small_slowdown_on_it(hosts, gap_s, expected):
+    spans = Recording()
+    for at in range(600):
+        for service in ("web", "shop"):
+            resource = {"host.name": "ab"[at % 2]}
+            time_s = 0.8 if 200 <= at < 500 and at % 2 == 0 else 0.01
+            spans.add(f"{service} GET", at, time_s, resource=resource)
+    for at in range(0, 600, gap_s):
+        is_new = at >= 300
+        resource = {"host.name": hosts[is_new], "service.version": "12"[is_new]}
+        spans.add("jobs GET", at, 0.8 if 300 <= at < 420 else 0.01, resource=resource)
+
+    assert [causes(each)[0] for each in spans.incidents(600)] == expected
+
+
+def test_usual_stall_of_a_rare_operation_is_not_the_onset():
+    spans = Recording()
+    for at in range(600):
+        spans.add("web GET /busy", at, 0.8 if 400 <= at < 500 else 0.01)
+    for at in range(0, 600, 20):
+        spans.add("web GET /rare", at, 0.8 if at == 340 or 400 <= at < 500 else 0.01)
+
+    [incident] = spans.incidents(600)
+
+    assert seconds(incident["startTimeUnixNano"]) == 400

@@ -1,0 +1,60 @@
+"""Tests of what excuses a peer's symptoms, and of what shifts the blame for them."""
+
+import pytest
+
+from kit.stack.incidents import causes
+from kit.stack.task_network import Network
+from unit.trace_analysis.incidents.scenarios.test_peer_incidents import (
+    _CRASH,
+    _END_S,
+    _only_bob,
+)
+
+
+def _blamed(network):
+    return [causes(each) for each in network.incidents(_END_S)]
+
+
+def test_shutdown_does_not_excuse_a_crash_after_the_restart():
+    network = Network()
+    for at in range(_END_S):
+        is_up = at < 185 or 190 < at < 200
+        network.task("bob" if at % 2 and is_up else "carol", at)
+    network.span("task.executor.leave", 185, 0, to="bob")
+    network.check("bob", range(200, _END_S, 2), _CRASH)
+
+    assert _blamed(network) == [["bob"]]
+
+
+def test_relay_with_a_full_disk_is_not_blamed_for_a_crash_behind_it():
+    network = Network()
+    for at in range(_END_S):
+        name = ("bob", "carol", "dave")[at % 3]
+        if at < {"bob": 200, "carol": 100, "dave": _END_S}[name]:
+            network.task(name, at, relay="carol" if name == "bob" else None)
+    network.check("carol", range(100, _END_S, 2), ("store_unavailable", "it is full"))
+    network.check("bob", range(200, _END_S, 2), _CRASH)
+    network.check("carol", range(200, _END_S, 2))
+
+    assert _blamed(network) == [["carol"], ["bob"]]
+
+
+@pytest.mark.parametrize("code", ["chain_unreachable", "not_confirmed"])
+def test_error_code_of_an_executor_cannot_blame_the_chain(code):
+    network = _only_bob(failure=(code, f'{code}: the executor reports "no"'))
+
+    assert _blamed(network) == [["bob"]]
+
+
+@pytest.mark.parametrize("is_dial", [False, True])
+def test_failure_that_successful_tasks_follow_does_not_explain_a_jobs_end(is_dial):
+    network = Network()
+    network.serve("web GET /", range(600))
+    for at in range(_END_S):
+        failure = ("worker_lost", "it died") if at == 386 and not is_dial else None
+        network.task(("bob", "carol")[at % 2], at, failure=failure)
+    if is_dial:
+        failure = "peer_unreachable", "no route"
+        network.span("p2p.connection.establish", 390, 0.1, to="bob", failure=failure)
+
+    assert network.incidents(600) == []

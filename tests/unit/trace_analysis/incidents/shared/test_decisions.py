@@ -1,0 +1,130 @@
+"""Tests of the log from which a conclusion can be retraced."""
+
+import logging
+from collections.abc import Iterator
+
+import pytest
+
+from kit.stack.incidents import body_of
+from kit.stack.recording import Recording
+from zerostate.trace_analysis.incidents.holds import rules as holds
+from zerostate.trace_analysis.incidents.reasons.sources import SOURCES
+from zerostate.trace_analysis.incidents.shared.decisions import LOGGER, RULES, rule
+from zerostate.trace_analysis.incidents.wording.decision_log import describe
+
+
+def _evaluate():
+    """Return the incidents of a database outage, a brief stall and a renamed service."""
+    spans = Recording()
+    for at in range(900):
+        error = "no access for ann@example.com" if 300 <= at < 360 else None
+        spans.query("web GET /cart", at, error=error, facts={"db.system": "mysql"})
+        spans.add("old GET /item" if at < 500 else "new GET /item", at)
+        spans.add("blog GET /", at)
+    spans.serve("blog GET /", [700 + n / 100 for n in range(50)], 0.5)
+    return body_of(spans.batch(), now_s=900)
+
+
+@pytest.fixture
+def decisions(caplog):
+    with caplog.at_level(logging.DEBUG, LOGGER.name):
+        _evaluate()
+    return [record.decision for record in caplog.records]
+
+
+def _deciding(decisions, name):
+    return next(each for each in decisions if each.rule == name and each.applies)
+
+
+def test_log_leads_from_the_alarm_to_the_cause(decisions):
+    alarm = _deciding(decisions, "detector.materiality.is_material")
+    cause = _deciding(decisions, "search.cover.choose")
+
+    assert "web | GET /cart" in alarm.subject
+    assert "baseline=" in alarm.inputs["suspicion"]
+    assert "abnormal=60 " in cause.inputs["loss"]
+    assert cause.verdict == "[mysql]"
+
+
+def test_log_has_rejected_alarms_and_holds(decisions):
+    rejected = _deciding(decisions, "detector.materiality.persists")
+    held = _deciding(decisions, "holds.renamed.judge")
+
+    assert (rejected.subject.split()[0], rejected.verdict) == ("blog", "no")
+    assert (held.subject.split()[0], held.verdict.split()[0]) == ("old", "renamed")
+
+
+def test_rule_that_finds_nothing_is_logged_without_deciding(decisions):
+    own = [each for each in decisions if each.rule == "reasons.restarts.crash_loop"]
+
+    assert {(each.verdict, each.applies) for each in own} == {("nothing", False)}
+    assert {each.rule for each in decisions} < RULES
+
+
+def test_logging_changes_no_result_and_quotes_no_message(caplog):
+    expected = _evaluate()
+    assert not caplog.records
+
+    with caplog.at_level(logging.DEBUG, LOGGER.name):
+        assert _evaluate() == expected
+
+    assert "ann@example.com" in str(expected)
+    assert "rule search.cover.choose decides: [mysql] <- loss: web" in caplog.text
+    assert "ann@example.com" not in caplog.text
+
+
+def test_every_hold_and_source_of_evidence_is_a_declared_rule():
+    functions = [*(judge for judge, _ in holds.RULES), *SOURCES]
+
+    assert [each for each in functions if not hasattr(each, "__wrapped__")] == []
+
+
+@pytest.fixture
+def log(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> pytest.LogCaptureFixture:
+    """Enable the log for rules that exist only during the test."""
+    monkeypatch.setattr(f"{rule.__module__}.RULES", set())
+    monkeypatch.setattr(LOGGER, "filters", [describe])
+    caplog.set_level(logging.DEBUG, LOGGER.name)
+    return caplog
+
+
+def test_log_masks_secrets_in_names(caplog: pytest.LogCaptureFixture) -> None:
+    spans = Recording()
+    for at in range(400):
+        spans.add("web login password=hunter", at, error="no" if at >= 300 else None)
+
+    with caplog.at_level(logging.DEBUG, LOGGER.name):
+        spans.incidents(400)
+
+    logged = caplog.text + str([record.decision for record in caplog.records])
+    assert logged.count("hunter") == 0
+    assert "password=REDACTED" in caplog.text
+
+
+def test_input_without_a_description_does_not_fail_its_rule(
+    log: pytest.LogCaptureFixture,
+) -> None:
+    @rule
+    def has_any(names: set[str | None]) -> bool:
+        return bool(names)
+
+    assert has_any({"web", None})
+    assert "decides: yes <- names: <TypeError>" in log.text
+
+
+def test_logged_generator_runs_only_as_far_as_it_is_read(
+    log: pytest.LogCaptureFixture,
+) -> None:
+    @rule
+    def suspects() -> Iterator[str]:
+        yield "mysql"
+        raise AssertionError
+
+    assert next(suspects()) == "mysql"
+    assert "decides: [mysql]" in log.text
+
+
+def test_every_logged_input_has_a_name(decisions):
+    assert [each.rule for each in decisions if "" in each.inputs] == []
