@@ -15,7 +15,7 @@ from zerostate.stack.store.aggregates.call_metrics import (
     EdgePart,
     Side,
 )
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
+from zerostate.stack.store.aggregates.span_metrics import MetricsQuery
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.segments.rollups.call_attributes import (
     distinct_rows,
@@ -58,13 +58,17 @@ class ServiceGraph:
     def of_spans(
         cls, table: pa.Table, starts_ns: range | None = None
     ) -> "ServiceGraph":
-        """Pair spans. The calls outside `starts_ns` are moved to an earlier minute."""
+        """Pair spans into calls.
+
+        With `starts_ns`, only the calls that start in that range are counted. The other
+        spans are still paired, because they may be the other side of such a call.
+        """
         names: Names = {NO_NAME: 0}
         ends = ends_of(table, names)
         if starts_ns is not None:
             own_ns = table["start_ns"].to_numpy()
-            is_outside = (own_ns < starts_ns.start) | (own_ns >= starts_ns.stop)
-            ends["minute"][is_outside] = starts_ns.start // MINUTE_NS - 1
+            # The calls that a settled span measures are counted neither here nor later.
+            ends["is_settled"] = (own_ns < starts_ns.start) | (own_ns >= starts_ns.stop)
         topic_calls = _topic_calls(table, ends, names)
         ends = pair(ends | {"operation": encoded(table["operation"])[0]}, names)
         kinds, parent_at = ends["kind"], ends["parent_at"]
@@ -72,10 +76,11 @@ class ServiceGraph:
         is_final = is_either(kinds, RECEIVERS) & is_either(kinds[parent_at], CALLERS)
         is_pending = ends["is_callee"] & ~is_final
         is_retained = _is_retained(ends, is_pending)
+        is_due = ~ends["is_settled"]
         calls = [
             topic_calls,
-            _paired_calls(ends, ends["is_callee"] & is_final),
-            _peer_calls(ends, ~is_retained),
+            _paired_calls(ends, ends["is_callee"] & is_final & is_due[parent_at]),
+            _peer_calls(ends, ~is_retained & is_due),
         ]
         ends["is_linked"] = (parent_at >= 0) & ~is_pending
         retained = take({name: ends[name] for name in END_COLUMNS}, is_retained)
@@ -233,9 +238,10 @@ def _topic_calls(table: pa.Table, ends: CallEnds, names: Names) -> CallEnds:
     topics = intern([Service(text) for text in texts], names)[index]
     is_sent = kinds[rows] == SpanKind.PRODUCER
     ends["peer"][rows[is_sent]] = topics[is_sent]
-    consumers = rows[~is_sent]
+    is_due = ~is_sent & ~ends["is_settled"][rows]
+    consumers = rows[is_due]
     return _calls(ends, consumers, consumers) | {
-        "client": topics[~is_sent],
+        "client": topics[is_due],
         "connection": np.full(len(consumers), Connection.CONSUME),
     }
 
