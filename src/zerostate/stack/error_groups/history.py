@@ -87,7 +87,8 @@ class ErrorHistory(Consumer):
         self._feed = FeedState({}, {}, 0, -1)
         self._sequences: dict[int, int] = {}
         self._due: dict[int, _Due] = {}
-        self._upkeep_s = -math.inf
+        self._needs_upkeep = True
+        self._last_upkeep_s = 0.0
         self._needs_scrub = False
         self._cursor = 0
 
@@ -139,7 +140,7 @@ class ErrorHistory(Consumer):
         feed = await self.data.feed.poll(follows_deletion=True)
         await asyncio.to_thread(self._follow, feed)
         await asyncio.to_thread(self._mark_distant_quotes)
-        await self._refresh(math.inf)
+        await self._refresh(slice_s=None)
 
     async def erase_history(self) -> None:
         """Remove the history of expired telemetry. Call it after `erase_deleted`."""
@@ -153,21 +154,41 @@ class ErrorHistory(Consumer):
             if not self.backlog:
                 self._cursor = self._feed.sequence
 
-    async def _refresh(self, slice_s: float) -> None:
-        """Search the periods that have changed, newest first, and a backlog for `slice_s`."""
+    async def _refresh(self, slice_s: float | None) -> None:
+        """Search the periods that have changed, newest first.
+
+        Args:
+            slice_s: The time limit for past periods, or None to search all of them.
+        """
         await asyncio.to_thread(self._follow, await self.data.feed.poll())
-        now_s, deadline_s = self.data.now_s(), math.inf
-        if now_s - self._upkeep_s >= _UPKEEP_INTERVAL_S:
+        now_s = self.data.now_s()
+        if self._is_upkeep_due(now_s):
             await asyncio.to_thread(self._retry_gaps, now_s)
-        while self._due and monotonic() < deadline_s:
+        await self._search_live_periods(now_s)
+        await self._search_past_periods(now_s, slice_s)
+        if not self._due and self._is_upkeep_due(now_s):
+            await asyncio.to_thread(self._tidy, now_s)
+
+    def _is_upkeep_due(self, now_s: float) -> bool:
+        return self._needs_upkeep or now_s - self._last_upkeep_s >= _UPKEEP_INTERVAL_S
+
+    async def _search_live_periods(self, now_s: float) -> None:
+        while self._due:
             batch = self._next_batch()
             if not _is_live(batch[0], now_s):
-                deadline_s = min(deadline_s, monotonic() + slice_s)
-                self._upkeep_s = -math.inf
+                return
             with repeatable_reads():
                 await self._search_periods(batch, now_s)
-        if not self._due and now_s - self._upkeep_s >= _UPKEEP_INTERVAL_S:
-            await asyncio.to_thread(self._tidy, now_s)
+
+    async def _search_past_periods(self, now_s: float, slice_s: float | None) -> None:
+        """Search at least one batch, if any is due, and more until `slice_s` has passed."""
+        start_s = monotonic()
+        while self._due:
+            self._needs_upkeep = True
+            with repeatable_reads():
+                await self._search_periods(self._next_batch(), now_s)
+            if slice_s is not None and monotonic() - start_s >= slice_s:
+                return
 
     def _follow(self, feed: FeedState) -> None:
         cursor, due = self._feed.sequence, dict(self._due)
@@ -210,7 +231,7 @@ class ErrorHistory(Consumer):
             with suppress(StoreUnavailableError):
                 self.data.database.scrub()
                 self._needs_scrub = False
-        self._upkeep_s = now_s
+        self._needs_upkeep, self._last_upkeep_s = False, now_s
 
     def _next_batch(self) -> list[int]:
         """Return the newest due periods that have no other telemetry between them."""
