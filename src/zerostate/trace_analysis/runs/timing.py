@@ -1,9 +1,8 @@
 """The subsystems on which a test or endpoint spends more or less time. Needs NumPy."""
 
-import math
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -40,8 +39,11 @@ _SINGLE_TIME: Final = TIME._replace(margin=0.2)
 
 _OWN_WORK: Final = "own work"
 
-_Times = defaultdict[int, defaultdict[str, float]]
-"""Seconds by the `id` of an execution and by subsystem."""
+_FIRST_SPAN_NUMBER: Final = 1
+"""Spans are numbered from 1, because a span id of 0 means that there is no span."""
+
+_Times = defaultdict[tuple[int, Hashable], defaultdict[str, float]]
+"""Seconds by the `_key` of an execution and by subsystem."""
 
 
 def time_changes(
@@ -58,7 +60,7 @@ def time_changes(
             for summary in (old[operation], new[operation])
         ]
         before, after = (
-            [own[id(each)] for each in side]
+            [own[_key(each)] for each in side]
             for own, side in zip(times, executions, strict=True)
         )
         if not (before and after):
@@ -83,29 +85,52 @@ def time_changes(
                 yield operation, change
 
 
+def _key(execution: Execution) -> tuple[int, Hashable]:
+    """Identify an execution within its run."""
+    return execution.trace, execution.span_id
+
+
 def _times(run: Run) -> _Times:
-    owners: dict[tuple[int, Hashable], Execution] = {
-        # A test owns all of its trace.
-        (each.trace, each.span_id if each.operation.service else None): each
-        for each in run.executions
-    }
-    charges = charges_of(Spans.of(_records(run)))
-    rows = charges.rows
-    requests = span_keys(rows["trace_high"], rows["trace_low"], rows["request"])
+    """Sum the charged time of each execution by subsystem."""
+    # A test owns all the requests of its trace.
+    tests = {each.trace: each for each in run.executions if not each.operation.service}
+    requests = {_key(each): each for each in run.executions if each.operation.service}
     times: _Times = defaultdict(lambda: defaultdict(float))
-    columns = rows["trace_low"], requests, rows["series"], rows["time_s"]
-    for trace, request, code, time_s in zip(
-        *(c.tolist() for c in columns), strict=True
-    ):
-        spans, series = run.traces[trace], charges.series[code]
-        span_id = spans[request - 1].span.timed.span_id
-        owner = owners.get((trace, None)) or owners.get((trace, span_id))
-        if owner is not None and not math.isnan(time_s):
-            # The name of the service may differ between the runs.
-            is_own = series.signal is Signal.OWN
-            name = f"{series.signal} {stable_text(series.subsystem)}"
-            times[id(owner)][_OWN_WORK if is_own else name] += time_s
+    for charge in _charges(run):
+        owner = tests.get(charge.trace) or requests.get((charge.trace, charge.span_id))
+        if owner is not None:
+            times[_key(owner)][charge.subsystem] += charge.time_s
     return times
+
+
+class _Charge(NamedTuple):
+    """Time that a request spent on a subsystem.
+
+    Attributes:
+        trace: The index of its trace in `Run.traces`.
+        span_id: The id of the request's outermost span.
+    """
+
+    trace: int
+    span_id: Hashable
+    subsystem: str
+    time_s: float
+
+
+def _charges(run: Run) -> Iterator[_Charge]:
+    charges = charges_of(Spans.of(_records(run)))
+    rows = charges.rows[~np.isnan(charges.rows["time_s"])]
+    # `span_keys` is its own inverse, so this recovers the numbers that `_records` gave.
+    numbers = span_keys(rows["trace_high"], rows["trace_low"], rows["request"])
+    columns = rows["trace_low"], numbers, rows["series"], rows["time_s"]
+    for trace, number, code, time_s in zip(*(c.tolist() for c in columns), strict=True):
+        request = run.traces[trace][number - _FIRST_SPAN_NUMBER]
+        series = charges.series[code]
+        # Own work is not named after its service, which may differ between the runs.
+        subsystem = _OWN_WORK
+        if series.signal is not Signal.OWN:
+            subsystem = f"{series.signal} {stable_text(series.subsystem)}"
+        yield _Charge(trace, request.span.timed.span_id, subsystem, time_s)
 
 
 def _records(run: Run) -> Iterator[SpanRecord]:
@@ -113,7 +138,7 @@ def _records(run: Run) -> Iterator[SpanRecord]:
     for number, spans in enumerate(run.traces):
         ids = {
             each.span.timed.span_id: index.to_bytes(8)
-            for index, each in enumerate(spans, 1)
+            for index, each in enumerate(spans, _FIRST_SPAN_NUMBER)
         }
         for each in spans:
             span, timed = each.span, each.span.timed
