@@ -60,22 +60,34 @@ def prepare() -> "Isolation":
     return _from_program(homes)
 
 
+def _can_share_opentelemetry(homes: "list[str]") -> bool:
+    """Return whether the program's OpenTelemetry packages, if any, work with the tracer's.
+
+    They work only with packages of the same release, except that a later API is compatible.
+    """
+    theirs, ours = _version(_API, sys.path), _version(_API, homes)
+    if not theirs or theirs == ours:
+        return True
+    has_only_api = not any(_listing(sys.path, "opentelemetry_semantic_conv"))
+    return theirs > ours and has_only_api
+
+
+def _is_outdated(dependency: str, homes: "list[str]") -> bool:
+    """Return whether the program's copy is too old for the tracer, which has a usable one."""
+    oldest, theirs = _OLDEST[dependency], _version(dependency, sys.path)
+    if not theirs or theirs >= oldest:
+        return False
+    return _version(dependency, homes) >= oldest
+
+
 class _Fallback:
     """The last finder: it supplies from ZeroState's environment what this one lacks."""
 
     def __init__(self, homes: "list[str]") -> None:
         self._homes = homes
-        # OpenTelemetry's packages work only with others of the same release, except
-        # that a later API is compatible.
-        theirs, ours = _version(_API, sys.path), _version(_API, homes)
-        has_only_api = not any(_listing(sys.path, "opentelemetry_semantic_conv"))
-        is_compatible = not theirs or theirs == ours or (theirs > ours and has_only_api)
-        self._own_release = None if is_compatible else _from_other_release(homes)
-        outdated = {
-            name
-            for name, oldest in _OLDEST.items()
-            if [] < _version(name, sys.path) < oldest <= _version(name, homes)
-        }
+        is_shared = _can_share_opentelemetry(homes)
+        self._own_release = None if is_shared else _from_other_release(homes)
+        outdated = {name for name in _OLDEST if _is_outdated(name, homes)}
         self._own_dependencies = Isolation(outdated, homes)
         if outdated:
             sys.path_hooks.insert(0, self._directory_finder)
