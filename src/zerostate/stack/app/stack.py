@@ -1,16 +1,14 @@
-"""The stack process, which wires together the receivers, store, query API and web UI."""
+"""The stack process: its startup, its servers and its graceful shutdown."""
 
 import asyncio
 import gc
 import logging
 import os
-import shutil
-import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from typing import Final, final
 
 from starlette.types import ASGIApp
@@ -20,47 +18,22 @@ from zerostate._base.sqlite import ensure_temporary_directory
 from zerostate.stack.access.audit import WINDOW_S, AuditLog
 from zerostate.stack.access.token_file import restrict_token_file
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
-from zerostate.stack.alerts import Alerting, WatchedRules
-from zerostate.stack.alerts.silences import Silences
-from zerostate.stack.alerts.topics import News
-from zerostate.stack.api.jaeger.remote_sampling import remote_sampling
-from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
-from zerostate.stack.api.native.silences import SilencesApi
-from zerostate.stack.api.native.status import status_route
-from zerostate.stack.api.native.trace_import import ImportApi
-from zerostate.stack.api.prometheus.self_metrics import SelfMetrics
-from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
-from zerostate.stack.app.deletion_steps import deletion_service
+from zerostate.stack.alerts import WatchedRules
+from zerostate.stack.app.components import Components
 from zerostate.stack.app.listeners import Listeners, open_listeners
-from zerostate.stack.app.own_metrics import own_metric_lines
 from zerostate.stack.app.receivers import Receivers
 from zerostate.stack.app.saved_retention import (
     describe_retention,
     save_retention,
     with_saved_retention,
 )
-from zerostate.stack.app.stored_analyses import StoredAnalyses
-from zerostate.stack.app.ui_app import ui_app
-from zerostate.stack.collector import (
-    Ingest,
-    Ledger,
-    WatchedWriter,
-)
 from zerostate.stack.config.memory_limit import budget_within, effective_limit_bytes
 from zerostate.stack.config.settings import StackConfig, StackUrls
-from zerostate.stack.deletion import Tombstones
 from zerostate.stack.pipelines import DEFAULT as DEFAULT_CONFIGURATION
 from zerostate.stack.pipelines import (
     Configuration,
-    Pipelines,
     read_configuration,
     refuse_loops,
-)
-from zerostate.stack.pipelines.running_processors import RunningProcessors
-from zerostate.stack.running import (
-    Maintenance,
-    RunningIntake,
-    RunningSpans,
 )
 from zerostate.stack.server.allocator import trim_allocators
 from zerostate.stack.server.cancel_on_disconnect import CancelOnDisconnect
@@ -69,17 +42,12 @@ from zerostate.stack.server.descriptors import DescriptorBudget
 from zerostate.stack.server.event_loop import on_stop_signal, run_loop
 from zerostate.stack.server.http_server import WebServer
 from zerostate.stack.server.memory_budget import MEMORY, TOTAL_BYTES
-from zerostate.stack.server.overload import Overload
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.server.request_limit import RequestLimit
 from zerostate.stack.server.reverse_proxy import BehindProxy
 from zerostate.stack.server.sd_notify import SystemdNotifier
-from zerostate.stack.store import ProtobufWriter, Store, open_store
+from zerostate.stack.store import Store, open_store
 from zerostate.stack.store.context.cancellation import RetainingExecutor
-from zerostate.stack.store.factory import SharedStore
-from zerostate.stack.store.logged_exceptions import with_logged_exceptions
-from zerostate.stack.store.segments.write.segment_store import READ_ONLY
-from zerostate.stack.triage.store import TriageStore
 from zerostate.stack.ui import AccessGuard
 
 DRAIN_DEADLINE_S: Final = 10.0
@@ -170,157 +138,42 @@ class _Stack:
     ) -> None:
         tokens = Tokens(self._config.data_dir / TOKENS_FILE)
         urls = self._urls(store, listeners, tokens)
-        deleted = Tombstones()
-        writer = WatchedWriter(
-            deleted.guard(store, "traces"), partial(_free_bytes, self._config)
-        )
-        # A read-only stack is healthy, but its receivers are not ready.
-        is_read_only = self._config.read_only
-        triage = TriageStore(self._config.data_dir, is_read_only=is_read_only)
-        shared = store if isinstance(store, SharedStore) else None
-        problem = (lambda: "") if is_read_only else partial(_problem, writer, shared)
-        pipelines = Pipelines(
-            configuration.pipelines,
-            writer,
-            self._config.data_dir / "pipelines",
-            configuration.extensions,
-            log_pipelines=configuration.log_pipelines,
-            log_store=deleted.guard(store.log_writer, "logs"),
-            metric_pipelines=configuration.metric_pipelines,
-            metric_store=deleted.guard(store.metrics, "metrics"),
-            deleted=lambda: deleted.traces,
-        )
-        sampling = remote_sampling(configuration, lambda: deleted.traces)
-
-        running = RunningSpans(deleted=deleted)
-        upkeep = Maintenance(
-            running,
-            store.reader,
-            self._config.data_dir,
-            keep_s=self._config.bounds.keep_s,
-            is_read_only=is_read_only,
-        )
-
-        with_intake = partial(_with_intake, self._config, configuration, running)
-
-        @cache
-        def entry(receiver: str) -> ProtobufWriter:
-            start = pipelines.entry(receiver)
-            return with_intake(
-                sampling.watching(start) if sampling else start, receiver
-            )
-
-        ingest = Ingest(
-            with_intake(pipelines, None), Ledger(pipelines=pipelines.accounts)
-        )
-        reader = with_logged_exceptions(store.reader, store.logs)
-        derived = StoredAnalyses(self._config, store, triage, running)
-        analyses = derived.analyses
-        overload = Overload(
-            running.clock,
-            analyses.scheduler.is_lagging,
-            analyses.data.sources.rejections_s,
-        )
-        writer.on_stall = overload.note_rejection
-        ingest.admit = overload.admit
-        silences = Silences(
-            triage, running.clock, lambda: analyses.data.presence.services
-        )
-        page_url = self._config.public_url.rstrip("/") or urls.ui
-        alerting = rules and Alerting(
-            rules,
-            reader=reader,
-            directory=self._config.data_dir,
-            page_url=page_url,
-            running=running,
-            news=News(
-                reader, analyses.incidents, analyses.errors, page_url, silences.matches
-            ),
-            silences=silences,
-            storage_problem=problem,
-        )
-        prometheus = PrometheusApi(
-            store.reader,
-            own_lines=partial(
-                own_metric_lines,
-                SelfMetrics(ingest.ledger, pipelines),
-                store,
-                analyses.evaluator,
-                alerting,
-            ),
-            span_totals=pipelines.span_totals.totals if pipelines.span_totals else None,
-            is_exporter=shared.exports_metrics if shared else None,
-        )
-        deleter, deletion_routes = deletion_service(
-            self._config,
-            store,
-            deleted,
-            running=running,
-            upkeep=upkeep,
-            alerting=alerting,
-            prometheus=prometheus,
-            pipelines=pipelines,
-            triage=triage,
-            derived=derived,
-        )
-        stack_routes = [
-            status_route(self._config, urls, problem),
-            ImportApi(ingest, None if is_read_only else self._config.data_dir).route(),
-            *pipeline_stats_routes(ingest.ledger, pipelines, store),
-            *prometheus.routes(),
-            *deletion_routes,
-            *SilencesApi(silences).routes(),
-        ]
-        page = ui_app(
-            store,
-            problem,
-            alerting,
-            stack_routes,
-            running,
-            analyses=analyses,
-            overload=overload,
-        )
-        ingest.auth_failures.on_failure = self._audit and self._audit.export_failure
+        components = Components(self._config, store, rules, configuration, urls)
         descriptors = _descriptor_budget()
-        receivers = Receivers(
-            ingest,
-            entry,
-            tokens,
-            pipelines,
-            problem=(lambda: READ_ONLY) if is_read_only else problem,
-            max_connections=descriptors.for_connections,
-        )
+        receivers = components.write_path.receivers(tokens, self._audit, descriptors)
         servers = [
-            listeners.page.web_server(
-                self._guarded(page, listeners, tokens), _REQUESTS_DRAIN_S, descriptors
-            )
+            *self._web_servers(components, listeners, tokens, descriptors),
+            *_otlp_http_servers(listeners, receivers, descriptors),
         ]
+        try:
+            await _start_grpc(listeners, receivers)
+            async with self._in_background(components.background_work()):
+                await self._serve_until_stopped(servers, receivers, store, urls)
+        finally:
+            await receivers.aclose(0)
+            await components.aclose()
+
+    def _web_servers(
+        self,
+        components: Components,
+        listeners: Listeners,
+        tokens: Tokens,
+        descriptors: DescriptorBudget,
+    ) -> list[WebServer]:
+        """Create the servers of the web UI, remote sampling and the health checks."""
+        app = self._guarded(components.ui_app(), listeners, tokens)
+        servers = [listeners.page.web_server(app, _REQUESTS_DRAIN_S, descriptors)]
+        sampling, problem = (
+            components.write_path.sampling,
+            components.write_path.problem,
+        )
         if sampling and listeners.sampling:
             app = sampling.app(listeners.sampling.port, tokens, self._audit)
             servers.append(
                 listeners.sampling.web_server(app, _REQUESTS_DRAIN_S, descriptors)
             )
         servers += listeners.health_servers(problem, _REQUESTS_DRAIN_S, descriptors)
-        servers += _otlp_http_servers(listeners, receivers, descriptors)
-        services = (
-            pipelines,
-            upkeep,
-            analyses.scheduler,
-            alerting,
-            deleter,
-            MEMORY,
-            overload,
-        )
-        try:
-            await _start_grpc(listeners, receivers)
-            async with self._in_background(each.run for each in services if each):
-                await self._serve_until_stopped(servers, receivers, store, urls)
-        finally:
-            await receivers.aclose(0)
-            await upkeep.save()
-            await asyncio.to_thread(derived.close)
-            if alerting:
-                alerting.close()
+        return servers
 
     @asynccontextmanager
     async def _in_background(
@@ -426,20 +279,6 @@ def _otlp_http_servers(
     ]
 
 
-def _with_intake(
-    config: StackConfig,
-    configuration: Configuration,
-    running: RunningSpans,
-    start: ProtobufWriter,
-    receiver: str | None,
-) -> ProtobufWriter:
-    """Divert the reports of running spans, unless the receiver's spans are not stored."""
-    processors = RunningProcessors(configuration.pipelines, receiver)
-    if config.read_only or not processors.is_storing:
-        return start
-    return RunningIntake(running, start, processors.process)
-
-
 def _descriptor_budget() -> DescriptorBudget:
     descriptors = DescriptorBudget.of_process()
     asyncio.get_running_loop().set_exception_handler(descriptors.handle_loop_error)
@@ -450,12 +289,3 @@ def _force_exit() -> None:
     # Runs in a separate thread, because the event loop may be stuck.
     _log.error("shutdown timed out after %.0f s; forcing exit", DRAIN_DEADLINE_S)
     os._exit(1)
-
-
-def _free_bytes(config: StackConfig) -> int:
-    # A database server manages its own disk space.
-    return sys.maxsize if config.store else shutil.disk_usage(config.data_dir).free
-
-
-def _problem(writer: WatchedWriter, shared: SharedStore | None) -> str:
-    return writer.problem() or (shared.server_problem() if shared else "")
