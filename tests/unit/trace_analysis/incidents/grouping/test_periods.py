@@ -53,6 +53,22 @@ def test_mild_tail_does_not_prolong_a_fault():
     assert briefs(_severe(found)) == [("mysql", "recovered", 300, 402, 100, 0)]
 
 
+@pytest.mark.parametrize(
+    ("version", "expected_s"),
+    [("1", [300]), ("2", [300, 380])],
+    ids=["same", "release"],
+)
+def test_short_pause_separates_faults_only_before_a_release(version, expected_s):
+    def fields_at(at):
+        resource = {"service.version": version if at >= 380 else "1"}
+        is_failing = 300 <= at < 360 or 380 <= at < 440
+        return {"resource": resource, "error": "disk full" if is_failing else None}
+
+    found = _queries(fields_at, 600)
+
+    assert sorted(brief(each).start_s for each in found) == expected_s
+
+
 def test_steady_rise_is_one_period():
     [incident] = _queries(lambda at: {"time_s": 0.08 + max(0, at - 300) / 50}, 600)
 
