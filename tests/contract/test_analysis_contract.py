@@ -139,6 +139,35 @@ def test_shapes_ignore_only_the_variable_parts_of_failures(query_store):
     assert table["last_ns"][0].as_py() == T0_NS + 42 * 10**6
 
 
+@pytest.mark.parametrize("backend", ["clickhouse"], indirect=True)
+@pytest.mark.parametrize(("max_spans", "statements"), [(3, 1), (2, 3)])
+def test_only_a_range_with_many_spans_is_read_in_windows(
+    query_store, monkeypatch, max_spans, statements
+):
+    from zerostate.stack.store.clickhouse import table
+    from zerostate.stack.store.clickhouse.client import Client
+
+    minutes = 1, 100, 120
+    spans = [span(n, 1, start_ms=n * 60_000, error=True) for n in minutes]
+    failed = SpanRange(condition_of("status = error"), T0_NS, T0_NS + 86_400 * 10**9)
+    queries, run = [], Client.table
+
+    def record(client, query, deadline_s):
+        queries.append(query)
+        return run(client, query, deadline_s)
+
+    monkeypatch.setattr(table, "_MAX_UNDIVIDED_SPANS", max_spans)
+    monkeypatch.setattr(Client, "table", record)
+
+    found, is_truncated = query_store(
+        [batch(of_service("shop", *spans))],
+        lambda reader: adapt_reader(reader).analysis.failed_traces(failed, 100, 30),
+    )
+
+    assert found["trace_id"].to_pylist() == [trace_id(n) for n in reversed(minutes)]
+    assert (is_truncated, len(queries)) == (False, statements)
+
+
 def test_split_weighs_sampled_spans_and_counts_copies_once(query_store):
     slow = [
         replace(

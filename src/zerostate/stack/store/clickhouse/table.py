@@ -67,6 +67,12 @@ _GROWTH: Final = 8
 About ten windows cover any time range.
 """
 
+_MAX_UNDIVIDED_SPANS: Final = 100_000
+"""A range with at most this many spans is aggregated by one statement instead of in windows.
+
+ClickHouse takes up to 0.7 s to analyse a statement, however few spans it reads.
+"""
+
 _IN_MEMORY_NS: Final = 3600 * NS_PER_S
 """The largest window for which complete traces are loaded into memory."""
 
@@ -182,11 +188,24 @@ class ClickHouseBackend:
     ) -> Iterator[pa.Table]:
         """Query growing windows, without caching: other writers may change any of them."""
         oldest_ns, newest_ns = self._time_range()
+        earliest_ns = max(spans.first_ns, oldest_ns)
         last_ns, window_ns = min(spans.last_ns, newest_ns), _FIRST_WINDOW_NS * _GROWTH
-        while last_ns >= max(spans.first_ns, oldest_ns):
+        if last_ns - earliest_ns > window_ns and self._is_small(earliest_ns, last_ns):
+            window_ns = last_ns - earliest_ns
+        while last_ns >= earliest_ns:
             first_ns = max(spans.first_ns, last_ns - window_ns)
             yield compute(self.select_range(first_ns, last_ns, spans.condition))
             last_ns, window_ns = first_ns - 1, window_ns * _GROWTH
+
+    def _is_small(self, first_ns: int, last_ns: int) -> bool:
+        """Return whether a range has at most `_MAX_UNDIVIDED_SPANS`, without counting more."""
+        one_too_many = (
+            select("1")
+            .where(started_between(first_ns, last_ns))
+            .limit(1)
+            .offset(_MAX_UNDIVIDED_SPANS)
+        )
+        return not self._rows(one_too_many, TRACES)
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
         first, last = (prefix.ljust(32, digit) for digit in "0f")
