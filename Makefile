@@ -19,7 +19,7 @@ RUNTIME := $(VENV)/.installed-runtime
 FULL := $(VENV)/.installed
 SETUP_SCRIPTS := tools/setup_venv.sh tools/check_prerequisites.sh
 
-.PHONY: help setup demo test test-expensive test-slow test-collector test-container test-versions test-windows compile lint lint-platforms fmt accuracy conformance bench docs docs-site proto lock tasks release
+.PHONY: help setup demo test test-expensive expensive-list test-slow test-collector test-container test-versions test-windows compile lint lint-platforms fmt accuracy conformance bench docs docs-site proto lock tasks release
 
 help: ## Show these targets
 	@echo "ZeroState: one task across real processes, one trace."
@@ -54,6 +54,9 @@ test: $(FULL) ## Run the cheap tests, and an end-to-end test of each part
 
 test-expensive: $(FULL) ## Run the other tests of CI, which tests/expensive.txt lists
 	@$(PYTEST) --cost expensive $(ARGS)
+
+expensive-list: $(FULL) ## Regenerate tests/expensive.txt from the CPU times of earlier runs
+	@PYTHONPATH=tests $(VENV)/bin/python -m kit.list_expensive $(ARGS)
 
 # These four divide the tests of both targets among them, as tests/kit/areas.py defines.
 .PHONY: test-library test-stack test-network test-project

@@ -43,6 +43,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 pytest_plugins = [
     "kit.areas",
+    "kit.costs",
     "kit.selection",
     "kit.shared_tls_context",
     "kit.tmpfs",

@@ -11,7 +11,7 @@ import yaml
 
 from architecture.repository import ROOT
 from kit.areas import TESTS
-from kit.selection import LONG_TIMEOUT_S, cost_of, patterns
+from kit.selection import LONG_TIMEOUT_S, cost_of, listed_cost, patterns
 
 _FILES = [
     f"{folder}/test_{folder}{n}.py" for folder in ("unit", "e2e") for n in range(5)
@@ -39,12 +39,17 @@ def test_every_pattern_matches_a_test():
         ("e2e/test_run.py::test_script", "cheap"),
         ("contract/test_new.py::test_new[embedded]", "cheap"),
         ("contract/test_new.py::test_new[clickhouse-1]", "expensive"),
-        ("unit/guild/test_log.py::test_joins_per_log_are_limited[1]", "expensive"),
-        ("unit/guild/test_log.py::test_new", "cheap"),
     ],
 )
 def test_cost_follows_the_last_matching_pattern(name, cost):
     assert cost_of(f"tests/{name}") == cost
+
+
+@pytest.mark.parametrize(
+    ("name", "cost"), [("test_one[1]", "expensive"), ("test_one_more", None)]
+)
+def test_pattern_of_a_function_matches_only_its_parameters(name, cost):
+    assert listed_cost(f"tests/test_a.py::{name}", ("test_a.py::test_one",)) == cost
 
 
 @pytest.fixture

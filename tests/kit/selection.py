@@ -24,17 +24,21 @@ install what it tests.
 """
 
 
-@cache
-def patterns() -> list[str]:
-    lines = EXPENSIVE_TESTS.read_text(encoding="utf-8").splitlines()
-    return [line for line in lines if line and not line.startswith("#")]
+def parse_patterns(text: str) -> tuple[str, ...]:
+    lines = text.splitlines()
+    return tuple(line for line in lines if line and not line.startswith("#"))
 
 
 @cache
-def _rules_of(file: str) -> list[tuple[str, str]]:
+def patterns() -> tuple[str, ...]:
+    return parse_patterns(EXPENSIVE_TESTS.read_text(encoding="utf-8"))
+
+
+@cache
+def _rules_of(file: str, listed: tuple[str, ...]) -> list[tuple[str, str]]:
     """Return the patterns of test names that apply to a file, each with its class."""
     rules = []
-    for pattern in patterns():
+    for pattern in listed:
         files, _, names = pattern.removeprefix("!").partition("::")
         if fnmatchcase(file, files):
             cost = "cheap" if pattern.startswith("!") else "expensive"
@@ -42,14 +46,18 @@ def _rules_of(file: str) -> list[tuple[str, str]]:
     return rules
 
 
-def cost_of(node_id: str) -> str:
-    """Return the class of a test. The last matching pattern wins."""
+def listed_cost(node_id: str, listed: tuple[str, ...]) -> str | None:
+    """Return the class that the last matching pattern gives a test, if any matches."""
     file, _, name = node_id.removeprefix("tests/").partition("::")
     function = name.partition("[")[0]
-    for names, cost in reversed(_rules_of(file)):
+    for names, cost in reversed(_rules_of(file, listed)):
         if names == function or fnmatchcase(name, names):
             return cost
-    return "cheap"
+    return None
+
+
+def cost_of(node_id: str) -> str:
+    return listed_cost(node_id, patterns()) or "cheap"
 
 
 def shard_of(node_id: str, count: int) -> int:

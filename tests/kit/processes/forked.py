@@ -21,6 +21,7 @@ from typing import IO, Final, NoReturn, Self
 
 import pytest
 
+from kit import costs
 from zerostate.node.process import die_with_parent
 
 Main = Callable[[], int | None]
@@ -73,6 +74,7 @@ class ForkedProcess:
                 daemon=True,
             )
             self._process.start()
+            costs.watch(self.pid)
             self.stdout = os.fdopen(os.dup(reader.fileno()))
 
     def __enter__(self) -> Self:
@@ -104,6 +106,7 @@ class ForkedProcess:
 
     def send_signal(self, number: int) -> None:
         if self.poll() is None:
+            costs.sample_watched()
             # The fork server may have reaped the process already.
             with suppress(ProcessLookupError):
                 os.kill(self.pid, number)

@@ -1,0 +1,104 @@
+"""The record of each test's CPU time, and the list of expensive tests that follows from it."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from kit.areas import TESTS
+from kit.costs import RECORD, Cost, read_record
+from kit.list_expensive import MARKER, regenerated
+from kit.selection import EXPENSIVE_TESTS
+
+_BUSY_S = 0.1
+_SUITE = f"""
+import subprocess, sys, pytest
+from kit import costs
+
+BUSY = "from time import process_time as t\\nend = t() + {_BUSY_S}\\nwhile t() < end: pass"
+
+@pytest.fixture
+def busy(): exec(BUSY, {{}})
+
+@pytest.fixture
+def server():
+    command = [sys.executable, "-uc", BUSY + "\\nprint(); input()"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        yield process
+        process.kill()
+
+def test_own(): exec(BUSY, {{}})
+def test_fixture(busy): pass
+def test_child(): subprocess.run([sys.executable, "-c", BUSY])
+def test_watched(server): costs.watch(server.pid); server.stdout.readline()
+def test_failed(): assert False
+"""
+
+
+@pytest.mark.parametrize("workers", ["1", "2"])
+def test_run_adds_the_cpu_time_of_passed_tests_to_the_record(tmp_path, workers):
+    (tmp_path / "test_a.py").write_text(_SUITE)
+    (tmp_path / "pytest.ini").write_text(
+        "[pytest]\naddopts = -p kit.costs -p kit.workers"
+    )
+    (tmp_path / RECORD).parent.mkdir()
+    (tmp_path / RECORD).write_text('{"test_b.py::test_earlier": [1, 2, 3]}')
+    variables = {"PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+
+    subprocess.run(
+        [sys.executable, "-m", "pytest", "--workers", workers],
+        cwd=tmp_path,
+        env=os.environ | variables,
+        check=False,
+    )
+
+    # The times of other processes are rounded down to clock ticks.
+    are_busy = {
+        node_id.partition("::")[2]: [each > _BUSY_S * 0.7 for each in cost[:2]]
+        for node_id, cost in read_record(tmp_path / RECORD).items()
+    }
+    assert are_busy.pop("test_watched")[0]
+    assert are_busy == {
+        "test_earlier": [True, True],
+        "test_own": [True, False],
+        "test_fixture": [False, True],
+        "test_child": [True, False],
+    }
+
+
+_RULES = f"test_a.py::*clickhouse*\n!test_a.py::test_kept\n{MARKER}"
+_QUICK = {f"test_quick[{number}]": Cost(0.01) for number in range(20)}
+
+
+@pytest.mark.parametrize(
+    ("costs", "lines"),
+    [
+        ({"test_one": Cost(0.9)}, []),
+        ({"test_one": Cost(0.1, fixtures_s=2)}, ["test_a.py"]),
+        (_QUICK | {"test_one": Cost(0.1, fixtures_s=2)}, []),
+        (_QUICK | {"test_one[1]": Cost(1.1)}, ["test_a.py::test_one"]),
+        (_QUICK | {"test_one": Cost(wall_s=20)}, ["test_a.py::test_one"]),
+        (_QUICK | {"test_one[clickhouse]": Cost(9), "test_kept": Cost(9)}, []),
+        (_QUICK | {"test_on": Cost(9)}, []),
+    ],
+)
+def test_generated_lines_follow_the_record(tmp_path, costs, lines):
+    (tmp_path / "test_a.py").write_text("test_one test_quick test_kept")
+    record = {f"tests/test_a.py::{name}": cost for name, cost in costs.items()}
+
+    text = regenerated(f"{_RULES}test_a.py::test_quick\n", record, tmp_path)
+
+    assert text.removeprefix(_RULES).splitlines() == lines
+
+
+def test_file_without_record_retains_its_lines_unless_it_is_deleted(tmp_path):
+    (tmp_path / "test_b.py").touch()
+
+    text = regenerated(f"{_RULES}test_b.py\ntest_c.py\n", {}, tmp_path)
+
+    assert text == f"{_RULES}test_b.py\n"
+
+
+def test_list_has_the_marker_once():
+    assert EXPENSIVE_TESTS.read_text().count(MARKER) == 1

@@ -1,0 +1,138 @@
+"""pytest plugin that records the CPU time of each test in ``build/test-costs.json``.
+
+A run replaces the entries of the tests that passed, and retains the others. The time includes
+the subprocesses that have been waited for, and the processes passed to `watch`. It omits the
+workers of task runners, whose fork server all tests share.
+"""
+
+import json
+import os
+import sys
+from collections.abc import Generator
+from pathlib import Path
+from time import process_time
+from typing import Final, NamedTuple
+
+import pytest
+
+RECORD: Final = Path("build/test-costs.json")
+"""The record's path, relative to pytest's root directory."""
+
+_STAT_CPU_FIELDS: Final = slice(11, 15)
+"""The user and system times of a process and its children, after the name in ``/proc/PID/stat``."""
+
+
+class Cost(NamedTuple):
+    """The times of a test.
+
+    Attributes:
+        call_s: CPU time of the test function.
+        fixtures_s: CPU time of setup and teardown, including that of shared fixtures.
+        wall_s: Elapsed time of all three phases.
+    """
+
+    call_s: float = 0
+    fixtures_s: float = 0
+    wall_s: float = 0
+
+
+def read_record(path: Path) -> dict[str, Cost]:
+    entries = json.loads(path.read_text(encoding="utf-8"))
+    return {node_id: Cost(*times) for node_id, times in entries.items()}
+
+
+class _CpuMeter:
+    """A counter of the CPU time of this process, its children and the watched processes."""
+
+    def __init__(self) -> None:
+        self.watched_s: dict[int, float] = {}
+        self._uncharged_s = 0.0
+        self._own_s = 0.0
+
+    def sample_watched(self) -> None:
+        for pid, earlier_s in list(self.watched_s.items()):
+            try:
+                stat = Path(f"/proc/{pid}/stat").read_bytes()
+            except OSError:
+                self.watched_s.pop(pid, None)
+                continue
+            ticks = stat.rpartition(b")")[2].split()[_STAT_CPU_FIELDS]
+            self.watched_s[pid] = sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+            self._uncharged_s += self.watched_s[pid] - earlier_s
+
+    def lap_s(self) -> float:
+        """Return the CPU time since the previous call."""
+        self.sample_watched()
+        times = os.times()
+        own_s = process_time() + times.children_user + times.children_system
+        lap_s = own_s - self._own_s + self._uncharged_s
+        self._own_s, self._uncharged_s = own_s, 0.0
+        return lap_s
+
+
+_METER: Final = _CpuMeter()
+
+
+def watch(pid: int) -> None:
+    """Charge the current test for a process that is not a child of this one.
+
+    Its time is read after each phase of a test and by `sample_watched`. The time between the
+    last reading and its exit is lost.
+    """
+    _METER.watched_s[pid] = 0.0
+
+
+def sample_watched() -> None:
+    _METER.sample_watched()
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    # Other systems and other numbers of examples would distort the record.
+    if sys.platform == "linux" and not config.getoption("hypothesis_profile", None):
+        config.pluginmanager.register(_Recorder(config.rootpath / RECORD))
+
+
+class _Recorder:
+    """Plugin that passes the times in reports, which `kit.workers` forwards to the parent."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._costs: dict[str, Cost] = {}
+        self._incomplete: set[str] = set()
+        self._pid = os.getpid()
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_protocol(self) -> Generator[None, object, object]:
+        _METER.lap_s()
+        return (yield)
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(
+        self,
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        report = yield
+        report.cpu_s = _METER.lap_s()
+        return report
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if not report.passed or "slow" in report.keywords:
+            self._incomplete.add(report.nodeid)
+            return
+        call_s, fixtures_s, wall_s = self._costs.get(report.nodeid, Cost())
+        if report.when == "call":
+            call_s += report.cpu_s
+        else:
+            fixtures_s += report.cpu_s
+        self._costs[report.nodeid] = Cost(call_s, fixtures_s, wall_s + report.duration)
+
+    def pytest_sessionfinish(self) -> None:
+        if os.getpid() != self._pid or not self._costs:
+            return
+        costs = read_record(self._path) if self._path.exists() else {}
+        for node_id in self._costs.keys() - self._incomplete:
+            costs[node_id] = Cost(*(round(each, 3) for each in self._costs[node_id]))
+        self._path.parent.mkdir(exist_ok=True)
+        # A concurrent run must not read a partial file.
+        temporary = self._path.with_suffix(f".{self._pid}")
+        temporary.write_text(json.dumps(costs), encoding="utf-8")
+        temporary.replace(self._path)
