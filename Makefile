@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Setup reruns only when its inputs change.
 RUNTIME := $(VENV)/.installed-runtime
 FULL := $(VENV)/.installed
-SETUP_SCRIPTS := tools/setup_venv.sh tools/check_prerequisites.sh
+SETUP_SCRIPTS := tools/environment/setup_venv.sh tools/environment/check_prerequisites.sh
 
 .PHONY: help setup demo test test-expensive expensive-list test-slow test-collector test-container test-versions test-windows compile lint lint-platforms fmt accuracy conformance bench docs docs-site proto lock tasks release
 
@@ -29,11 +29,11 @@ help: ## Show these targets
 	@echo
 	@echo '  Options go in ARGS: make demo ARGS="--once"'
 
-$(RUNTIME): requirements-runtime.lock pyproject.toml setup.py $(SETUP_SCRIPTS)
-	@tools/setup_venv.sh runtime >&2
+$(RUNTIME): requirements/runtime.lock pyproject.toml setup.py $(SETUP_SCRIPTS)
+	@tools/environment/setup_venv.sh runtime >&2
 
-$(FULL): requirements.lock pyproject.toml setup.py $(SETUP_SCRIPTS)
-	@tools/setup_venv.sh full >&2
+$(FULL): requirements/dev.lock pyproject.toml setup.py $(SETUP_SCRIPTS)
+	@tools/environment/setup_venv.sh full >&2
 
 setup: $(FULL) ## Check the prerequisites and install everything into .venv
 	@echo "$(VENV) is ready: make demo, make test"
@@ -87,13 +87,13 @@ test-collector: $(FULL) ## Run the tests with the OpenTelemetry Collector, which
 
 # It needs only the standard library, so it does not wait for .venv.
 test-container: ## Build and run the container images, with Docker or else buildah
-	@$(or $(PYTHON),python3) tools/test_container.py $(ARGS)
+	@$(or $(PYTHON),python3) tools/platforms/test_container.py $(ARGS)
 
 test-versions: $(FULL) ## Test the oldest and newest OpenTelemetry, and the newest Python
-	@tools/test_versions.sh $(ARGS)
+	@tools/platforms/test_versions.sh $(ARGS)
 
 test-windows: $(FULL) ## Test the library and the stack with Windows CPython under Wine
-	@tools/test_windows.sh $(ARGS)
+	@tools/platforms/test_windows.sh $(ARGS)
 
 compile: $(FULL) ## Compile the modules that have changed since `make setup`
 	@$(VENV)/bin/pip install --quiet --no-deps --no-build-isolation --editable .
@@ -131,37 +131,37 @@ bench: $(FULL) $(BENCH)/.installed ## Run the benchmarks
 	@PYTHONPATH=src $(BENCH)/bin/python -m benchmarks.library.span_cost
 
 # Other tracing libraries and web servers, which only benchmarks/library needs.
-$(BENCH)/.installed: requirements-bench.lock $(FULL)
+$(BENCH)/.installed: requirements/bench.lock $(FULL)
 	@$(VENV)/bin/python -m venv --clear $(BENCH)
 	@$(BENCH)/bin/python -m pip --disable-pip-version-check install --quiet \
-	    --require-hashes --requirement requirements-bench.lock
+	    --require-hashes --requirement requirements/bench.lock
 	@touch $@
 
 docs: $(FULL) ## Regenerate the reference pages and check the documentation
-	@$(VENV)/bin/python tools/generate_references.py
-	@$(VENV)/bin/python tools/generate_semconv.py
+	@$(VENV)/bin/python tools/generators/generate_references.py
+	@$(VENV)/bin/python tools/generators/generate_semconv.py
 	@$(VENV)/bin/pytest -q tests/architecture/test_docs.py
 
 docs-site: $(SITE)/.installed ## Build the manual's searchable site and llms.txt into build/site
-	@$(SITE)/bin/python tools/build_site.py
+	@$(SITE)/bin/python tools/builders/build_site.py
 
 # The site generator has an environment of its own, so the site needs nothing else.
-$(SITE)/.installed: tools/site.lock
+$(SITE)/.installed: requirements/site.lock
 	@$(or $(PYTHON),python3) -m venv --clear $(SITE)
 	@$(SITE)/bin/python -m pip --disable-pip-version-check install --quiet \
-	    --require-hashes --requirement tools/site.lock
+	    --require-hashes --requirement requirements/site.lock
 	@touch $@
 
 proto: $(FULL) ## Regenerate the _pb2 modules from the .proto files
-	@$(VENV)/bin/python tools/generate_proto.py
+	@$(VENV)/bin/python tools/generators/generate_proto.py
 
 tasks: $(FULL) ## Rebuild the example tasks and programs from their sources
 	@$(VENV)/bin/pip install --quiet --group tasks
-	@$(VENV)/bin/python tools/build_tasks.py
-	@$(VENV)/bin/python tools/build_programs.py
+	@$(VENV)/bin/python tools/builders/build_tasks.py
+	@$(VENV)/bin/python tools/builders/build_programs.py
 
 release: $(FULL) ## Build wheel, source distribution and SBOM into dist/
-	@tools/release.sh
+	@tools/release/release.sh
 
 lock: $(FULL) ## Update the lock files (takes several minutes)
-	@tools/lock.sh
+	@tools/environment/lock.sh

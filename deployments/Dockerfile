@@ -11,8 +11,8 @@ COPY . /source
 RUN /opt/zerostate/bin/pip wheel --no-cache-dir --no-deps --wheel-dir /wheel /source
 
 FROM tools AS build-stack
-COPY requirements-stack.lock /source/
-RUN /opt/zerostate/bin/pip install --no-cache-dir --require-hashes -r /source/requirements-stack.lock
+COPY requirements/stack.lock /source/requirements/
+RUN /opt/zerostate/bin/pip install --no-cache-dir --require-hashes -r /source/requirements/stack.lock
 COPY --from=wheel /wheel /wheel
 # Then remove what the stack never loads: installers, test suites, C headers, Arrow Flight,
 # the binding of zstandard for PyPy, and the debug symbols of the packages that have many.
@@ -24,8 +24,8 @@ RUN /opt/zerostate/bin/pip install --no-cache-dir --no-deps /wheel/*.whl \
     && find clickhouse_connect lz4 nacl uvloop yaml zstandard -name '*.so' -exec strip --strip-debug {} +
 
 FROM tools AS build
-COPY requirements-runtime.lock /source/
-RUN /opt/zerostate/bin/pip install --no-cache-dir --require-hashes -r /source/requirements-runtime.lock
+COPY requirements/runtime.lock /source/requirements/
+RUN /opt/zerostate/bin/pip install --no-cache-dir --require-hashes -r /source/requirements/runtime.lock
 COPY --from=wheel /wheel /wheel
 RUN /opt/zerostate/bin/pip install --no-cache-dir --no-deps /wheel/*.whl
 

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import trio
 import wasmtime
-from tools import build_programs
+from tools.builders import build_programs
 
 from zerostate.clock import SystemClock
 from zerostate.evidence.identity import Identity

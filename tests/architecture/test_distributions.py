@@ -31,7 +31,7 @@ def distributions(tmp_path_factory):
         copy = folder / "source" / name
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, copy)
-    compiler = ROOT / "tools/quick_cc.sh"
+    compiler = ROOT / "tools/environment/quick_cc.sh"
 
     def build(compiled):
         subprocess.run(
@@ -53,7 +53,7 @@ def distributions(tmp_path_factory):
                     (compiled / Path(name).name).write_bytes(archive.read(name))
 
     # Compilation takes three quarters of the time, and depends only on these.
-    inputs = [ROOT / "setup.py", ROOT / "requirements.lock", compiler]
+    inputs = [ROOT / "setup.py", ROOT / "requirements/dev.lock", compiler]
     inputs += [Path(finder.__file__), *finder.sources()]
     compiled = built_once("compiled", inputs, build_and_keep_compiled)
     if not any(folder.glob("*.whl")):

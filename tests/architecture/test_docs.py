@@ -176,7 +176,7 @@ def test_links_resolve(path: Path) -> None:
 
 def test_runtime_lock_is_subset_of_full_lock() -> None:
     subprocess.run(
-        [sys.executable, ROOT / "tools" / "derive_runtime_lock.py", "--check"],
+        [sys.executable, ROOT / "tools/environment/derive_runtime_lock.py", "--check"],
         check=True,
         timeout=30,
     )

@@ -14,7 +14,7 @@ from zerostate.telemetry.program.advice import EXTRA, IN_EXTRA, PREFIX, SEPARATE
 
 @pytest.mark.parametrize(
     "lock",
-    ["requirements.lock", "requirements-runtime.lock", "requirements-stack.lock"],
+    ["requirements/dev.lock", "requirements/runtime.lock", "requirements/stack.lock"],
 )
 @pytest.mark.parametrize("python", ["3.11.0", "3.11.2", "3.11.99"])
 def test_lock_includes_all_transitive_dependencies(lock, python):

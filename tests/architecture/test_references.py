@@ -55,7 +55,11 @@ def listed_fields(heading: str, texts: dict[str, str], seen: set[str]) -> Iterat
 
 
 def test_generated_references_are_up_to_date() -> None:
-    command = [sys.executable, ROOT / "tools" / "generate_references.py", "--check"]
+    command = [
+        sys.executable,
+        ROOT / "tools/generators/generate_references.py",
+        "--check",
+    ]
 
     subprocess.run(command, check=True, timeout=60)
 
@@ -91,7 +95,7 @@ def test_http_reference_lists_every_field_of_each_native_response() -> None:
 
 
 def test_generated_protobuf_modules_are_up_to_date() -> None:
-    command = [sys.executable, ROOT / "tools" / "generate_proto.py", "--check"]
+    command = [sys.executable, ROOT / "tools/generators/generate_proto.py", "--check"]
 
     subprocess.run(command, check=True, timeout=60)
 

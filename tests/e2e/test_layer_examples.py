@@ -24,7 +24,7 @@ OUTPUTS = {
 
 @pytest.mark.parametrize("path", sorted(DIRECTORY.glob("*.py")), ids=lambda p: p.name)
 def test_example_imports_only_documented_modules(path):
-    references = yaml.safe_load((ROOT / "tools" / "references.yaml").read_text())
+    references = yaml.safe_load((ROOT / "tools/generators/references.yaml").read_text())
     documented = {name for group in references["modules"].values() for name in group}
     imported = {
         node.module

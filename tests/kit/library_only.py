@@ -1,6 +1,6 @@
 """pytest plugin that skips test modules whose imports go beyond the telemetry library.
 
-The environments of tools/test_versions.sh contain only the library. A missing dependency of
+The environments of tools/platforms/test_versions.sh contain only the library. A missing dependency of
 the library itself is still an error.
 """
 

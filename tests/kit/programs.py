@@ -15,8 +15,8 @@ ROOT: Final = Path(__file__).parents[2]
 
 
 def load_tool(name: str):
-    """Return the module tools/NAME.py."""
-    path = ROOT / "tools" / f"{name}.py"
+    """Return the module tools/builders/NAME.py."""
+    path = ROOT / "tools/builders" / f"{name}.py"
     spec = importlib.util.spec_from_file_location(name, path)
     tool = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(tool)

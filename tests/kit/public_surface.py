@@ -1,4 +1,4 @@
-"""Parser and comparison for the snapshots of tools/public_surface.py."""
+"""Parser and comparison for the snapshots of tools/release/public_surface.py."""
 
 import ast
 import importlib.util
@@ -12,12 +12,11 @@ from architecture.repository import ROOT
 
 
 def import_tool(stem: str) -> ModuleType:
-    """Import a script from tools/, which is not a package."""
+    """Import a script from a directory of tools/, which are not packages."""
     name = f"tools_{stem}"
     if name not in sys.modules:
-        spec = importlib.util.spec_from_file_location(
-            name, ROOT / "tools" / f"{stem}.py"
-        )
+        (path,) = ROOT.glob(f"tools/*/{stem}.py")
+        spec = importlib.util.spec_from_file_location(name, path)
         sys.modules[name] = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(sys.modules[name])
     return sys.modules[name]

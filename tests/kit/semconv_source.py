@@ -8,11 +8,11 @@ from typing import Any
 
 from architecture.repository import ROOT
 
-TOOL = ROOT / "tools" / "semconv_registry.py"
+TOOL = ROOT / "tools/generators/semconv_registry.py"
 
 
 def registry_tool() -> ModuleType:
-    """Import tools/semconv_registry.py, which is not in a package."""
+    """Import tools/generators/semconv_registry.py, which is not in a package."""
     name = TOOL.stem
     if name not in sys.modules:
         spec = importlib.util.spec_from_file_location(name, TOOL)

@@ -43,7 +43,7 @@ def recorded(released):
 
 @pytest.fixture
 def traffic(monkeypatch):
-    monkeypatch.syspath_prepend(ROOT / "tools")
+    monkeypatch.syspath_prepend(ROOT / "tools/release")
     return import_tool("released_traffic")
 
 

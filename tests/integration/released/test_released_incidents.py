@@ -158,7 +158,7 @@ def test_error_groups_keep_their_status_and_silences_are_listed(released, record
 def test_reported_incident_is_resolved_without_being_reported_again(
     released, recorded, monkeypatch
 ):
-    monkeypatch.syspath_prepend(ROOT / "tools")
+    monkeypatch.syspath_prepend(ROOT / "tools/release")
     traffic = import_tool("released_traffic")
     latest = {each["labels"]["id"]: each for each in recorded["notifications"]}
     (firing,) = (each for each in latest.values() if each["status"] == "firing")

@@ -14,7 +14,7 @@ TASKS = ROOT / "examples" / "tasks"
 
 def load_tool():
     spec = importlib.util.spec_from_file_location(
-        "build_tasks", ROOT / "tools" / "build_tasks.py"
+        "build_tasks", ROOT / "tools/builders/build_tasks.py"
     )
     tool = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(tool)

@@ -47,7 +47,7 @@ def decoded(vector) -> Message:
 
 
 def test_documented_vectors_are_up_to_date():
-    tool = ROOT / "tools" / "generate_protocol_vectors.py"
+    tool = ROOT / "tools/generators/generate_protocol_vectors.py"
     subprocess.run([sys.executable, tool, "--check"], check=True, timeout=60)
 
 

@@ -17,7 +17,7 @@ TOOL = registry_tool()
 
 def test_generated_files_are_up_to_date():
     result = subprocess.run(
-        [sys.executable, ROOT / "tools" / "generate_semconv.py", "--check"],
+        [sys.executable, ROOT / "tools/generators/generate_semconv.py", "--check"],
         capture_output=True,
         text=True,
         check=False,

@@ -7,7 +7,7 @@ from importlib import resources
 from typing import Any, Final
 
 ARTIFACT_FILE: Final = "channel.json"
-"""Generated in this directory by ``python tools/build_contract.py``."""
+"""Generated in this directory by ``python tools/builders/build_contract.py``."""
 
 
 @dataclass(frozen=True, slots=True)
