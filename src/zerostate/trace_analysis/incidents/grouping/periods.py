@@ -30,6 +30,7 @@ from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
+from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     HARM_RATIO,
@@ -57,10 +58,15 @@ def cut_into_periods(
     for period in _periods(timeline, delays):
         if not period[0].is_minor:
             failures += list(timeouts(timeline, Loss(period), failures))
-        # Nobody waits for background work, so its mild delays are no evidence of anything.
-        if not (period[0].is_minor and period[0].is_background):
+        if not _is_unnoticed(period[0]):
             yield period
     yield from _periods(timeline, failures)
+
+
+@rule
+def _is_unnoticed(symptom: Symptom) -> bool:
+    """Return whether a delay is mild and affects only background work, for which no user waits."""
+    return symptom.is_minor and symptom.is_background
 
 
 def _periods(
@@ -84,18 +90,20 @@ def _runs(harm: Harm, is_hit: Array) -> list[slice]:
     found, pending = [], [np.flatnonzero(is_hit)]
     while pending:
         hits = pending.pop()
-        if before := _hits_before_pause(harm.requests, hits):
+        if before := _hits_before_pause(harm, hits):
             pending += hits[before:], hits[:before]
         else:
             found.append(slice(int(hits[0]), int(hits[-1]) + 1))
     return found
 
 
-def _hits_before_pause(requests: Array, hits: Array) -> int:
+@rule
+def _hits_before_pause(harm: Harm, hits: Array) -> int:
     """Return how many affected requests (`hits`) precede the clearest pause in a fault, or 0.
 
     Only healthy requests of the same operations prove a pause, and time alone does not.
     """
+    requests = harm.requests
     busy_until_s = np.maximum.accumulate(requests["end_s"][hits])
     gaps_s = requests["start_s"][hits[1:]] - busy_until_s[:-1]
     # A fault may follow another more closely if it comes with a new version.
@@ -162,22 +170,43 @@ def _worst_requests(harm: Harm) -> Iterator[Array]:
 
 
 def _edges(harm: Harm) -> Iterator[_Edge]:
+    """Yield both ends of every burst of severely affected requests, as candidate boundaries."""
     for is_hit in _worst_requests(harm):
-        runs = (_densest(harm, is_hit, each) for each in _runs(harm, is_hit))
-        peaks = [each for each in runs if is_hit[each].sum() >= MIN_AFFECTED]
-        padded = [slice(0, 0), *peaks, slice(len(harm), len(harm))]
-        valleys = [slice(one.stop, other.start) for one, other in pairwise(padded)]
-        for peak, (before, after) in zip(peaks, pairwise(valleys), strict=True):
-            hits = peak.start + np.flatnonzero(is_hit[peak])
-            for valley, at in ((before, peak.start), (after, peak.stop)):
-                if size := valley.stop - valley.start:
-                    counts = (
-                        len(hits),
-                        peak.stop - peak.start,
-                        is_hit[valley].sum(),
-                        size,
-                    )
-                    yield _Edge(float(evidence(*counts)), at, peak, valley, hits)
+        for peak, valley in _neighbours(_peaks(harm, is_hit), len(harm)):
+            yield _edge(is_hit, peak, valley)
+
+
+def _peaks(harm: Harm, is_hit: Array) -> list[slice]:
+    """Return the bursts of the requests that `is_hit` marks, except very small ones."""
+    bursts = (_densest(harm, is_hit, each) for each in _runs(harm, is_hit))
+    return [each for each in bursts if is_hit[each].sum() >= MIN_AFFECTED]
+
+
+def _neighbours(peaks: Sequence[slice], count: int) -> list[tuple[slice, slice]]:
+    """Pair each burst with the requests before it and with those after it, if there are any.
+
+    These extend to the adjacent burst, or to the end of all `count` requests.
+    """
+    padded = [slice(0, 0), *peaks, slice(count, count)]
+    valleys = [slice(one.stop, other.start) for one, other in pairwise(padded)]
+    return [
+        (peak, valley)
+        for peak, sides in zip(peaks, pairwise(valleys), strict=True)
+        for valley in sides
+        if valley.start < valley.stop
+    ]
+
+
+def _edge(is_hit: Array, peak: slice, valley: slice) -> _Edge:
+    hits = peak.start + np.flatnonzero(is_hit[peak])
+    strength = evidence(
+        hits=len(hits),
+        count=peak.stop - peak.start,
+        usual=is_hit[valley].sum(),
+        base=valley.stop - valley.start,
+    )
+    at = peak.start if valley.start < peak.start else peak.stop
+    return _Edge(float(strength), at, peak, valley, hits)
 
 
 def _densest(harm: Harm, is_hit: Array, run: slice) -> slice:
@@ -193,6 +222,7 @@ def _densest(harm: Harm, is_hit: Array, run: slice) -> slice:
     return slice(run.start + first, run.start + end)
 
 
+@rule
 def _is_step(
     peak: Harm, valley: Harm, peak_chances: Array, valley_chances: Array
 ) -> bool:
@@ -203,15 +233,9 @@ def _is_step(
     """
     if not len(valley.abnormal) or not _is_worse(peak, valley):
         return False
-    first_s, last_s = valley.abnormal["start_s"][[0, -1]]
-    lead_s = peak.requests["start_s"][0] - first_s
-    lag_s = last_s - peak.abnormal["end_s"].max()
-    # A fault takes a moment to build up, and the requests that it held up need time to drain.
-    is_draining = valley.requests["is_harmed"].sum() >= MIN_AFFECTED
-    if lead_s <= ONSET_S and lag_s <= (
-        recovery_s(peak.level_s) if is_draining else ONSET_S
-    ):
+    if _is_onset_or_recovery(peak, valley):
         return False
+    lead_s = peak.requests["start_s"][0] - valley.abnormal["start_s"][0]
     # A long mild stretch would dilute the first seconds of the fault that ends it.
     distances_s = peak.requests["start_s"][0] - valley.requests["start_s"]
     if lead_s > 0 and not _is_worse(
@@ -219,7 +243,7 @@ def _is_step(
     ):
         return False
     if valley_chances.sum() < MAX_SPARED:
-        # The few requests that the fault could have hit are no strays if it did hit them.
+        # With few comparable requests, split only if at most half of them were slow.
         delays_s = valley.requests["delay_s"][valley_chances > 0]
         hits = np.count_nonzero(delays_s >= peak.level_s / 2)
         is_spared = hits <= valley_chances.sum() / 2
@@ -232,6 +256,20 @@ def _is_step(
     else:
         peak, valley = peak[-count:], valley[:count]
     return peak.per_request >= HARM_RATIO * valley.per_request
+
+
+@rule
+def _is_onset_or_recovery(peak: Harm, valley: Harm) -> bool:
+    """Return whether mild harm (`valley`) is only the start or the end of severe harm (`peak`).
+
+    A fault takes a moment to build up, and the requests that it held up need time to drain.
+    """
+    first_s, last_s = valley.abnormal["start_s"][[0, -1]]
+    lead_s = peak.requests["start_s"][0] - first_s
+    lag_s = last_s - peak.abnormal["end_s"].max()
+    is_draining = valley.requests["is_harmed"].sum() >= MIN_AFFECTED
+    max_lag_s = recovery_s(peak.level_s) if is_draining else ONSET_S
+    return bool(lead_s <= ONSET_S and lag_s <= max_lag_s)
 
 
 def recovery_s(delay_s: float) -> float:

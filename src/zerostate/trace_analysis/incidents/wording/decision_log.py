@@ -19,6 +19,7 @@ from zerostate.trace_analysis.incidents.detector.materiality import Suspicion
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Reason
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.grouping.group import Group
+from zerostate.trace_analysis.incidents.grouping.harm import Harm
 from zerostate.trace_analysis.incidents.holds.harm import Excuse
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.impact.losses import Loss
@@ -248,6 +249,17 @@ def _loss(loss: Loss) -> _Description:
     name = f"{_name(loss.series)} {loss.effect}"
     return _since(
         name, loss.start_s, until=loss.end_s, abnormal=loss.rows, lost_s=loss.lost_s
+    )
+
+
+@_description.register
+def _harm(harm: Harm) -> _Description:
+    return _since(
+        "failures" if harm.error else "delays",
+        harm.requests["start_s"][0],
+        requests=len(harm),
+        abnormal=len(harm.abnormal),
+        harmed_share=harm.harmed_share,
     )
 
 
