@@ -15,11 +15,13 @@ from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 
+from benchmarks.accuracy.ablation import Case, Figures, ablate
 from benchmarks.accuracy.exports import Telemetry, read_telemetry
 from benchmarks.accuracy.matching import Score, score_notifications, score_reports
 from benchmarks.accuracy.recordings import Recording, RecordingError, find_recordings
 from benchmarks.accuracy.replay import imported_reports, live_notifications
 from benchmarks.accuracy.rule_counts import collect_decisions
+from benchmarks.accuracy.scenario_tests import with_scenarios
 from benchmarks.accuracy.tables import (
     Mode,
     Result,
@@ -33,10 +35,11 @@ from zerostate.trace_analysis.incidents.shared.decisions import LOGGER, RULES
 MAX_DEFAULT_JOBS = 4
 """Each process holds a recording and a stack in memory."""
 
+SURVEY_FILE = Path("build/ablation.json")
+"""The cache of which rules decide in which recording or scenario."""
+
 
 def score_recording(recording: Recording, options: argparse.Namespace) -> list[Result]:
-    # Alerting would log each notification as a warning.
-    logging.getLogger("zerostate.stack.alerts").setLevel(logging.ERROR)
     results = []
     try:
         telemetry = read_telemetry(recording)
@@ -51,6 +54,8 @@ def score_recording(recording: Recording, options: argparse.Namespace) -> list[R
 
 
 async def _score(recording: Recording, telemetry: Telemetry, mode: Mode) -> Score:
+    # Alerting would log each notification as a warning.
+    logging.getLogger("zerostate.stack.alerts").setLevel(logging.ERROR)
     if mode is Mode.LIVE:
         return score_notifications(recording, await live_notifications(telemetry))
     return score_reports(recording, await imported_reports(telemetry))
@@ -65,6 +70,40 @@ def _score_all(options: argparse.Namespace) -> list[Result]:
         scored = pool.map(partial(score_recording, options=options), recordings)
         results = [result for each in scored for result in each]
     return sorted(results, key=lambda result: result.recording)
+
+
+def _figures(recording: Recording, mode: Mode) -> Figures:
+    score = asyncio.run(_score(recording, read_telemetry(recording), mode))
+    return [
+        sum(match.report is not None for match in score.matches),
+        sum(match.has_place for match in score.matches),
+        sum(match.has_reason for match in score.matches),
+        sum(match.has_count for match in score.matches),
+        -len(score.extra_reports),
+        -len(score.false_notifications),
+    ]
+
+
+def _ablate(options: argparse.Namespace) -> None:
+    """Print the verdict on each rule, and exit with an error if any is not needed."""
+    recordings = [
+        Case(f"recording {recording.name}, {mode}", partial(_figures, recording, mode))
+        for path in options.paths
+        for recording in find_recordings(path)
+        for mode in ([options.mode] if options.mode else Mode)
+    ]
+    unneeded = []
+
+    def report(scenarios: Sequence[Case]) -> None:
+        cases = [*scenarios, *recordings]
+        for verdict in ablate(options.ablate or RULES, cases, SURVEY_FILE):
+            print(f"{verdict.rule}: {verdict.evidence}", flush=True)
+            if not verdict.is_needed:
+                unneeded.append(verdict.rule)
+
+    with_scenarios(report)
+    if unneeded:
+        sys.exit(f"error: nothing gets worse without {', '.join(sorted(unneeded))}")
 
 
 def _size_bytes(recording: Recording) -> int:
@@ -82,6 +121,13 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument(
         "--rules", action="store_true", help="count the decisions of each rule"
     )
+    parser.add_argument(
+        "--ablate",
+        nargs="*",
+        choices=sorted(RULES),
+        metavar="RULE",
+        help="disable each rule in turn, and find what gets worse (default: all rules)",
+    )
     parser.add_argument("--mode", type=Mode, choices=list(Mode), help="default: both")
     parser.add_argument(
         "--jobs",
@@ -98,6 +144,9 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
 def main(arguments: Sequence[str] | None = None) -> None:
     options = _parse_options(arguments)
     try:
+        if options.ablate is not None:
+            _ablate(options)
+            return
         results = _score_all(options)
     except RecordingError as error:
         sys.exit(f"error: {error}")

@@ -3,17 +3,32 @@
 import logging
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import wraps
 from inspect import signature
 from typing import Final, NamedTuple, ParamSpec, TypeVar, cast
 
 LOGGER: Final = logging.getLogger("zerostate.decisions")
 
-RULES: Final[set[str]] = set()
-"""The names of all declared rules: their module and their function."""
-
 _Parameters = ParamSpec("_Parameters")
 _Result = TypeVar("_Result")
+
+
+@dataclass
+class Rule:
+    """A function that makes one decision of a diagnosis.
+
+    Attributes:
+        function: The implementation. `make accuracy` replaces it to disable the rule.
+        decisive: The boolean value of the results with which the rule decides something.
+    """
+
+    function: Callable[..., object]
+    decisive: bool
+
+
+RULES: Final[dict[str, Rule]] = {}
+"""All declared rules by name, such as ``holds.idle.judge``."""
 
 
 class Consultation(NamedTuple):
@@ -42,11 +57,11 @@ def _logged(
 ) -> Callable[_Parameters, _Result]:
     module = function.__module__.rpartition(".incidents.")[2]
     name = f"{module}.{function.__name__.lstrip('_')}"
-    RULES.add(name)
+    declared = RULES[name] = Rule(function, decisive)
 
     @wraps(function)
     def logged(*args: _Parameters.args, **kwargs: _Parameters.kwargs) -> _Result:
-        result = function(*args, **kwargs)
+        result = cast("_Result", declared.function(*args, **kwargs))
         if not LOGGER.isEnabledFor(logging.DEBUG):
             return result
         arguments = signature(function).bind(*args, **kwargs).arguments

@@ -58,7 +58,7 @@ def test_rule_that_finds_nothing_is_logged_without_deciding(decisions):
     own = [each for each in decisions if each.rule == "reasons.restarts.crash_loop"]
 
     assert {(each.verdict, each.applies) for each in own} == {("nothing", False)}
-    assert {each.rule for each in decisions} < RULES
+    assert {each.rule for each in decisions} < RULES.keys()
 
 
 def test_logging_changes_no_result_and_quotes_no_message(caplog):
@@ -84,7 +84,7 @@ def log(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> pytest.LogCaptureFixture:
     """Enable the log for rules that exist only during the test."""
-    monkeypatch.setattr(f"{rule.__module__}.RULES", set())
+    monkeypatch.setattr(f"{rule.__module__}.RULES", {})
     monkeypatch.setattr(LOGGER, "filters", [describe])
     caplog.set_level(logging.DEBUG, LOGGER.name)
     return caplog
