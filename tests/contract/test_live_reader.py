@@ -2,7 +2,7 @@
 
 from kit.stack.spans import batch, of_service, span, span_id, trace_id
 from zerostate.stack.running import LiveReader, RunningSpans
-from zerostate.stack.running.table import Entry
+from zerostate.stack.running.table import SpanReport
 from zerostate.testing import FakeClock
 
 
@@ -12,7 +12,7 @@ def test_running_spans_join_a_trace_and_yield_to_stored_ones(query_store):
     for reported in (span(1, 1, "root"), child, span(2, 1, "alone")):
         key = reported.trace_id, reported.span_id
         payload = batch(of_service("a", reported)).payload
-        running.report(Entry(key, payload, "a", 1, 0, running.clock.wall_ns()))
+        running.report(SpanReport(key, payload, "a", 1, 0, running.clock.wall_ns()))
 
     async def read(stored):
         live = LiveReader(stored, running)

@@ -12,7 +12,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     SpanRecord,
     Spans,
 )
-from zerostate.trace_analysis.requests.model import AnalysedSpan, Outcome, Requests
+from zerostate.trace_analysis.requests.model import AnalysedSpan, Outcome, TraceRequests
 from zerostate.trace_analysis.requests.senders.standard_form import SpanFacts
 from zerostate.trace_analysis.span_kind import Kind
 
@@ -87,7 +87,7 @@ def test_columns_have_the_requests_of_the_model(rng):
     for _ in range(100):
         analysed, spans = _trace(rng)
 
-        model, columns = Requests(analysed), RequestColumns(spans)
+        model, columns = TraceRequests(analysed), RequestColumns(spans)
 
         assert dict(enumerate(columns.entries.tolist())) == model.entries, analysed
         for entry, request in model.by_entry.items():

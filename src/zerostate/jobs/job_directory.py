@@ -83,7 +83,7 @@ def _files_below(directory: Path, root: Path, seen: set[Path]) -> Iterator[Path]
 
 @final
 @dataclass(frozen=True, slots=True)
-class Entry:
+class AttemptEntry:
     """The journal's record of a finished attempt."""
 
     label: str
@@ -142,7 +142,7 @@ class JobDirectory:
     def __init__(self, directory: Path, journal: BinaryIO, fingerprint: str) -> None:
         self._directory: Final = directory
         self._journal: Final = journal
-        self._latest: Final[dict[str, Entry]] = {}
+        self._latest: Final[dict[str, AttemptEntry]] = {}
         self._input_root: str | None = None
         self._has_files = False
         self._unchecked: Final[dict[str, str]] = {}
@@ -176,7 +176,7 @@ class JobDirectory:
                         reservations.pop(task_id, None)
                         self._add_price(task_id, price)
                     case {"task_id": _} as fields:
-                        entry = Entry(**fields)
+                        entry = AttemptEntry(**fields)
                         self._latest[entry.label] = entry
                         self._unchecked.pop(entry.label, None)
                         reservations.pop(entry.task_id, None)
@@ -270,11 +270,11 @@ class JobDirectory:
             self._log({"input_root": relative})
         return dict(inputs)
 
-    def latest(self, label: str) -> Entry | None:
+    def latest(self, label: str) -> AttemptEntry | None:
         """Return an input's last attempt in earlier runs."""
         return self._latest.get(label)
 
-    def has_output(self, entry: Entry) -> bool:
+    def has_output(self, entry: AttemptEntry) -> bool:
         path = self._directory / entry.label
         return path.is_file() and path.stat().st_size == entry.output_bytes
 
@@ -341,12 +341,12 @@ class JobDirectory:
                 # The output of an earlier version of the input is stale.
                 path.unlink(missing_ok=True)
             ids = (attempt.number, attempt.task_id)
-            entry = Entry(label, input_sha256, *ids, attempt.price, size_bytes)
+            entry = AttemptEntry(label, input_sha256, *ids, attempt.price, size_bytes)
             self._append_outcome(entry, attempt)
         except OSError as exc:
             raise OutputError(f"{exc.filename or path}: {exc.strerror}") from exc
 
-    def _append_outcome(self, entry: Entry, attempt: Attempt) -> None:
+    def _append_outcome(self, entry: AttemptEntry, attempt: Attempt) -> None:
         self._add_price(entry.task_id, entry.price)
         check = attempt.spot_check
         if check is not None:

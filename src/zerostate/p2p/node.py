@@ -17,7 +17,7 @@ from zerostate.p2p.health import Health, Pings, Watchdog
 from zerostate.p2p.host import GROUP_PROTOCOL, MESSAGE_PROTOCOL, ConnectionPath, Stream
 from zerostate.p2p.interfaces import in_dial_order
 from zerostate.p2p.messages.codec import MessageCodec
-from zerostate.p2p.messages.requests import Requests, RequestStreams
+from zerostate.p2p.messages.requests import RequestSender, RequestStreams
 from zerostate.p2p.messages.server import Continues, RequestHandler, RequestServer
 from zerostate.p2p.redial import Redialler
 from zerostate.p2p.relay import Relay
@@ -51,7 +51,7 @@ class PeerNode:
         self.ping_interval_s = parts.config.ping_interval_s
         self._codec = MessageCodec(parts.config, parts.identity, parts.clock)
         streams = RequestStreams(parts, self._codec)
-        self._requests = Requests(parts, self._codec, streams)
+        self._requests = RequestSender(parts, self._codec, streams)
         self._publisher = Publisher(parts, self._codec)
         self._gossip = Gossip(parts, self._codec)
         self._server = RequestServer(parts, self._codec, self._gossip)

@@ -20,7 +20,7 @@ from zerostate.trace_analysis.critical_path import (
     critical_path,
     time_on_path,
 )
-from zerostate.trace_analysis.requests.model import AnalysedSpan, Requests, Work
+from zerostate.trace_analysis.requests.model import AnalysedSpan, TraceRequests, Work
 from zerostate.trace_analysis.statements.statement import Cursor
 
 
@@ -41,7 +41,7 @@ class SpanTree:
     def __init__(self, spans: Sequence[AnalysedSpan]) -> None:
         self.spans = spans
         self.parents = parents_first([span.timed for span in spans])
-        self.requests = Requests(spans)
+        self.requests = TraceRequests(spans)
         self.entries = self._entries()
         self._calls_above: dict[int | None, int | None] = {}
         self.duplicates: dict[Hashable, Hashable] = {}

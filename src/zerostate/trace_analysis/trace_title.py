@@ -17,7 +17,7 @@ from zerostate.trace_analysis.requests.model import (
     AnalysedSpan,
     Outcome,
     Request,
-    Requests,
+    TraceRequests,
     is_abandoned,
 )
 from zerostate.trace_analysis.requests.roles import Role, is_health_check, role_of
@@ -198,7 +198,7 @@ def _requests(
     """Return the request of each entry span, or nothing if none can affect the title."""
     if not any(span.is_failed or _is_operation(span) for span in spans):
         return {}
-    requests = Requests(spans)
+    requests = TraceRequests(spans)
     return {index: requests.of(index) for index in entries if index in requests.entries}
 
 

@@ -27,7 +27,12 @@ from zerostate.cli.stack.incidents import fetch_incidents, incident_lines
 from zerostate.cli.stack.mcp_arguments import StrictServer, restrict
 from zerostate.cli.stack.mcp_responses import join_page, join_truncated
 from zerostate.cli.stack.mcp_run_tools import RunTools
-from zerostate.cli.stack.metrics import Series, compute, default_step_s, step_times_ms
+from zerostate.cli.stack.metrics import (
+    PlottedSeries,
+    compute,
+    default_step_s,
+    step_times_ms,
+)
 from zerostate.cli.stack.services import service_calls, service_graph_table
 from zerostate.cli.stack.span_details import detail_lines, fetch_logs, select_spans
 from zerostate.cli.text import (
@@ -435,7 +440,7 @@ class TraceTools:
             return await query.trace(prefix, with_running=True)
 
 
-def _series_line(series: Series, times_ms: range) -> str:
+def _series_line(series: PlottedSeries, times_ms: range) -> str:
     values = (
         "-" if value is None else number(value) for value in series.values(times_ms)
     )

@@ -59,7 +59,7 @@ _EIGHTHS: Final = " ▁▂▃▄▅▆▇█"
 
 
 @dataclass(frozen=True, slots=True)
-class Series:
+class PlottedSeries:
     labels: Mapping[str, str]
     points: Mapping[int, float]
     """Values by Unix time in milliseconds."""
@@ -116,7 +116,7 @@ def default_step_s(since_s: int) -> int:
 
 async def compute(
     query: QueryClient, traceql: str, *, since_s: int, step_s: int
-) -> tuple[list[Series], str]:
+) -> tuple[list[PlottedSeries], str]:
     """Run a range query up to now; return the series and any partial-result warning."""
     params = {"q": traceql, "since": f"{since_s}s", "step": f"{step_s}s"}
     response = await query.request("/tempo/api/metrics/query_range", params)
@@ -127,7 +127,7 @@ async def compute(
 
 
 def draw(
-    results: Sequence[Series],
+    results: Sequence[PlottedSeries],
     *,
     step_s: int,
     columns: int,
@@ -178,7 +178,7 @@ def draw(
         yield f"… {len(results) - len(plotted)} more series; use --json to see all"
 
 
-def step_times_ms(results: Sequence[Series], step_s: int) -> range:
+def step_times_ms(results: Sequence[PlottedSeries], step_s: int) -> range:
     """Return the timestamps of all steps from the first sample to the last."""
     timestamps = [time_ms for series in results for time_ms in series.points]
     return (
@@ -218,7 +218,7 @@ def value_formatter(traceql: str) -> Callable[[float], str]:
         return number  # A newer stack may support syntax that this parser does not.
     while isinstance(root, syntax.MetricsFilter):
         root = root.metrics
-    measure = root.measure if isinstance(root, syntax.Series) else None
+    measure = root.measure if isinstance(root, syntax.SeriesExpression) else None
     if not isinstance(measure, syntax.MetricsFunction) or measure.of is None:
         return number
     # A histogram's values are counts, even if its buckets are durations.
@@ -233,11 +233,11 @@ def duration(seconds: float) -> str:
     return number(seconds)
 
 
-def _highest(series: Series) -> float:
+def _highest(series: PlottedSeries) -> float:
     return max(series.points.values(), default=0.0)
 
 
-def _numbers(series: Series, write: Callable[[float], str]) -> str:
+def _numbers(series: PlottedSeries, write: Callable[[float], str]) -> str:
     last = list(series.points.values())[-1:] or [0.0]
     return "  ".join(
         write(value).rjust(_NUMBER_COLUMNS) for value in (_highest(series), *last)
@@ -261,10 +261,10 @@ def _axis(times_ms: range, drawn: int, width: int) -> str:
     return line
 
 
-def _series(raw: object) -> Series:
+def _series(raw: object) -> PlottedSeries:
     match raw:
         case {"labels": list(labels), "samples": list(samples)}:
-            return Series(
+            return PlottedSeries(
                 dict(_label(item) for item in labels),
                 # NaN and infinity are encoded as JSON strings.
                 dict(_point(item) for item in samples if not _is_text(item)),

@@ -233,7 +233,7 @@ class _SealedRequest:
 
 
 @final
-class Requests:
+class RequestSender:
     def __init__(
         self, context: PeerContext, codec: MessageCodec, streams: RequestStreams
     ) -> None:

@@ -19,7 +19,7 @@ from zerostate.stack.traceql.syntax import (
     Metrics,
     MetricsArithmetic,
     MetricsFilter,
-    Series,
+    SeriesExpression,
     Threshold,
 )
 
@@ -53,7 +53,7 @@ class Expression:
         return expression
 
     @property
-    def first(self) -> Series:
+    def first(self) -> SeriesExpression:
         """The leftmost metrics function."""
         return next(self.leaves())
 
@@ -87,11 +87,11 @@ class Expression:
         )
 
     def evaluate(
-        self, operands: Mapping[Series, Mapping[Labels, float]]
+        self, operands: Mapping[SeriesExpression, Mapping[Labels, float]]
     ) -> dict[Labels, float]:
         """Evaluate the left-hand side, given the values of its metrics functions."""
 
-        def points(leaf: Series) -> SeriesByLabels:
+        def points(leaf: SeriesExpression) -> SeriesByLabels:
             series = {labels: (value,) for labels, value in operands[leaf].items()}
             # Arithmetic would treat a missing ungrouped count as 0.
             return series if series or grouping(leaf) else {(): (None,)}
@@ -124,7 +124,7 @@ class Expression:
 
     def holds_without_spans(self) -> bool:
         """Return whether the loss of spans alone can satisfy the condition."""
-        nothing: dict[Series, dict[Labels, float]] = {
+        nothing: dict[SeriesExpression, dict[Labels, float]] = {
             leaf: {(): 0.0} if count_grouping(leaf) == () else {}
             for leaf in self.leaves()
         }
@@ -132,11 +132,11 @@ class Expression:
             self.holds(self.evaluate(nothing).get(())) or self.holds_for_silent_group()
         )
 
-    def leaves(self) -> Iterator[Series]:
+    def leaves(self) -> Iterator[SeriesExpression]:
         stack = [self.measured]
         while stack:
             match stack.pop():
-                case Series() as series:
+                case SeriesExpression() as series:
                     yield series
                 case MetricsFilter(metrics=inner):
                     stack.append(inner)
@@ -177,13 +177,13 @@ def format_number(value: float) -> str:
     return f"{value:.0f}" if value.is_integer() else f"{value:.6g}"
 
 
-def grouping(leaf: Series) -> tuple[str, ...]:
+def grouping(leaf: SeriesExpression) -> tuple[str, ...]:
     """Return the fields of the ``by`` clause."""
     measure = leaf.measure
     return () if isinstance(measure, Compare) else tuple(map(str, measure.by))
 
 
-def count_grouping(leaf: Series) -> tuple[str, ...] | None:
+def count_grouping(leaf: SeriesExpression) -> tuple[str, ...] | None:
     """Return the `grouping` of a function that counts spans, or None for any other."""
     measure = leaf.measure
     is_count = not isinstance(measure, Compare) and measure.function in _COUNTING

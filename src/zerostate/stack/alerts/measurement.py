@@ -11,7 +11,7 @@ from zerostate.stack.server.availability import Availability
 from zerostate.stack.store import Reader, SeriesQuery
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.records import Labels
-from zerostate.stack.traceql.syntax import Series
+from zerostate.stack.traceql.syntax import SeriesExpression
 from zerostate.units import NS_PER_S
 
 MAX_SERIES: Final = 1_000
@@ -33,7 +33,7 @@ class Window:
     """The value of each metrics function of a rule, over the spans that ended in a window."""
 
     end_ns: int
-    values: Mapping[Series, dict[Labels, float]]
+    values: Mapping[SeriesExpression, dict[Labels, float]]
     estimated: set[Labels] = field(default_factory=set)
     """The groups that include sampled spans."""
 
@@ -151,7 +151,12 @@ class Measurement:
         self._needs_history = False
 
     def _query(
-        self, leaf: Series, end_ns: int, step_ns: int, steps: int, first_ns: int = 0
+        self,
+        leaf: SeriesExpression,
+        end_ns: int,
+        step_ns: int,
+        steps: int,
+        first_ns: int = 0,
     ) -> SeriesQuery:
         return SeriesQuery(
             metrics=leaf,
@@ -164,7 +169,7 @@ class Measurement:
         )
 
 
-def _is_padded(leaf: Series) -> bool:
+def _is_padded(leaf: SeriesExpression) -> bool:
     function = getattr(leaf.measure, "function", None)
     return count_grouping(leaf) is not None or function == "histogram_over_time"
 

@@ -15,7 +15,7 @@ from zerostate.stack.alerts.notifications import Notification
 from zerostate.stack.alerts.rules import Group, Rule, RulesFile
 from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.store import Reader, SeriesQuery
-from zerostate.stack.traceql.syntax import Series
+from zerostate.stack.traceql.syntax import SeriesExpression
 
 _Key = TypeVar("_Key")
 
@@ -96,7 +96,7 @@ async def _orphans(
 
 
 async def _groups(
-    reader: Reader, leaf: Series, end_ns: int, range_ns: int
+    reader: Reader, leaf: SeriesExpression, end_ns: int, range_ns: int
 ) -> dict[tuple[str, ...], set[tuple[str | None, ...]]]:
     """Return the label values of the groups with spans, by their label names."""
     query = SeriesQuery(

@@ -16,7 +16,7 @@ from zerostate.stack.alerts.label_hashes import (
     silence_hashes,
 )
 from zerostate.stack.alerts.notifications import format_time
-from zerostate.stack.triage.store import Entry, Section, TriageStore
+from zerostate.stack.triage.store import Section, TriageEntry, TriageStore
 from zerostate.trace_analysis.service_directory import ServiceDirectory
 from zerostate.units import NS_PER_S
 
@@ -78,9 +78,9 @@ class Silences:
         labels: Mapping[str, str],
         duration_ns: int,
         text: dict[str, str],
-        audit: Callable[[str, Entry], None],
+        audit: Callable[[str, TriageEntry], None],
         start_ns: int | None = None,
-    ) -> tuple[str, Entry]:
+    ) -> tuple[str, TriageEntry]:
         """Store a silence with a `text` for display. Raises like `TriageStore.update`.
 
         `duration_ns` counts from `start_ns`, even if that has passed, or else from now.
@@ -102,7 +102,7 @@ class Silences:
                 "choose an earlier start"
             )
         state = "pending" if start_ns > now_ns else "active"
-        entry = Entry(state, max(start_ns, now_ns), until_ns, hashes, text)
+        entry = TriageEntry(state, max(start_ns, now_ns), until_ns, hashes, text)
 
         def change(entries: Section) -> None:
             audit(key, entry)

@@ -46,7 +46,7 @@ from zerostate.trace_analysis.conventions import (
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.saturation import (
     Meters,
-    Reading,
+    MetricReading,
     Source,
 )
 from zerostate.trace_analysis.incidents.measure.selectors import identity_of
@@ -55,7 +55,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     Origin,
     keys_of,
 )
-from zerostate.trace_analysis.incidents.reasons.case import Case, LogChange, SpanDetail
+from zerostate.trace_analysis.incidents.reasons.case import Case, LogPattern, SpanDetail
 from zerostate.trace_analysis.incidents.reasons.logs import is_new_action
 from zerostate.trace_analysis.incidents.reasons.sources import reasons_of
 from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S
@@ -196,7 +196,7 @@ class EvidenceReader:
                 add(page)
         return found
 
-    async def _log_changes(self, case: Case) -> list[LogChange]:
+    async def _log_changes(self, case: Case) -> list[LogPattern]:
         if self.logs is None:
             return []
         (start_s, end_s), (first_s, last_s) = case.periods
@@ -226,7 +226,7 @@ class EvidenceReader:
 
 async def _recounted(
     logs: LogReader, scope: Scope, periods: Periods, cache: Baselines
-) -> list[LogChange]:
+) -> list[LogPattern]:
     """Compare the records, and search for the actions that other records may have hidden."""
     changes, _ = await log_changes(logs, scope, periods, cache)
     found = {each.key: each for each in changes}
@@ -239,7 +239,7 @@ async def _recounted(
     return list(found.values())
 
 
-def _reading(name: str, curve: Curve) -> Reading:
+def _reading(name: str, curve: Curve) -> MetricReading:
     series, times_s, values = curve.series, curve.times_ns / NS_PER_S, curve.values
     service = series.resource.get("service.name") or UNKNOWN_SERVICE
     if series.kind == "counter" and name in INCREASES:
@@ -256,7 +256,9 @@ def _reading(name: str, curve: Curve) -> Reading:
         container = attributes["container"]
     selector = {**identity_of(series.resource), **attributes}
     source = Source(service, series.kind, selector)
-    return Reading(name, owner, attributes, times_s, values * scale, source, container)
+    return MetricReading(
+        name, owner, attributes, times_s, values * scale, source, container
+    )
 
 
 def reason_json(reason: Reason) -> schemas.Reason:

@@ -21,7 +21,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
 from zerostate.trace_analysis.incidents.measure import selectors
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.incidents.measure.statistics import rate_evidence
-from zerostate.trace_analysis.incidents.reasons.case import LogChange
+from zerostate.trace_analysis.incidents.reasons.case import LogPattern
 from zerostate.trace_analysis.incidents.reasons.logs import search_words
 from zerostate.trace_analysis.log_messages import Message, message_of
 from zerostate.units import NS_PER_S
@@ -117,12 +117,12 @@ Baselines: TypeAlias = LruCache[Hashable, Baseline]
 
 async def log_changes(
     logs: LogReader, scope: Scope, periods: Periods, cache: Baselines | None = None
-) -> tuple[list[LogChange], bool]:
+) -> tuple[list[LogPattern], bool]:
     """Compare the records by template, and return whether the comparison is complete.
 
     With a `cache`, the baseline is read again only if its number of records has changed.
     """
-    found: dict[object, LogChange] = {}
+    found: dict[object, LogPattern] = {}
     is_complete = True
     (first_ns, last_ns), (start_ns, end_ns) = periods.before, periods.during
     last_ns = max(first_ns, last_ns - 1)
@@ -176,7 +176,7 @@ async def _baseline(
 
 def _compare(
     scope: Scope, periods: Periods, before: Baseline, later: LogPage, severity: int
-) -> list[LogChange]:
+) -> list[LogPattern]:
     first_ns = periods.before[0] if before.cut_ns is None else before.cut_ns
     end_ns = later.after[0] if later.after else periods.during[1]
     lengths_s = (
@@ -196,7 +196,7 @@ def _compare(
             selectors.identity_of(dict(each.attributes)) for each in resources.values()
         )
         changes.append(
-            LogChange(
+            LogPattern(
                 service=scope.name,
                 template=template,
                 example=message.text,

@@ -51,7 +51,7 @@ _COUNTED_LOGS: Final = (
 )
 
 
-class Entry(NamedTuple):
+class FeedEntry(NamedTuple):
     """The telemetry of a minute, and the sequence number of its last change of each kind.
 
     Attributes:
@@ -90,7 +90,7 @@ class FeedState(NamedTuple):
         expiring: The minutes whose loss of spans is not reported yet, and when it began.
     """
 
-    entries: Mapping[int, Entry]
+    entries: Mapping[int, FeedEntry]
     counts: Mapping[int, int]
     sequence: int
     epoch: int
@@ -103,7 +103,7 @@ class FeedState(NamedTuple):
         polls = self.arrivals[-count:] if 0 < count <= len(self.arrivals) else ()
         return min((e[minute] for e in polls if minute in e), default=minute * 60)
 
-    def changes_since(self, cursor: int) -> dict[int, Entry]:
+    def changes_since(self, cursor: int) -> dict[int, FeedEntry]:
         if cursor >= self.sequence:
             return {}
         return {n: each for n, each in self.entries.items() if each.sequence > cursor}
@@ -170,7 +170,7 @@ class ChangeFeed:
 
     def _load(self) -> None:
         rows = self._database.rows("select * from feed")
-        entries = {minute: Entry._make(fields) for minute, *fields in rows}
+        entries = {minute: FeedEntry._make(fields) for minute, *fields in rows}
         sequence = self._database.records("cursors", int).get("feed", FIRST_SEQUENCE)
         counts = {n: each.spans for n, each in entries.items() if each.spans}
         self.state = FeedState(entries, counts, sequence, self.state.epoch)
@@ -319,12 +319,12 @@ class _Draft:
     def __init__(self, old: FeedState, now_s: float) -> None:
         self._old, self.now_s = old, now_s
         self.sequence: Final = old.sequence + 1
-        self.changed: Final[dict[int, Entry]] = {}
+        self.changed: Final[dict[int, FeedEntry]] = {}
         self.arrivals_s: dict[int, float] = {}
         self.shrunken: set[int] = set()
 
-    def __getitem__(self, minute: int) -> Entry:
-        return self.changed.get(minute) or self._old.entries.get(minute, Entry())
+    def __getitem__(self, minute: int) -> FeedEntry:
+        return self.changed.get(minute) or self._old.entries.get(minute, FeedEntry())
 
     def logged_minutes(self) -> set[int]:
         return {n for n, e in self._old.entries.items() if e.errors or e.exceptions}

@@ -13,7 +13,7 @@ from typing_extensions import override
 from zerostate.stack.derived.consumer import Consumer, with_repair
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
-from zerostate.stack.derived.feed import Entry, FeedState
+from zerostate.stack.derived.feed import FeedEntry, FeedState
 from zerostate.stack.derived.limits import SLICE_S
 from zerostate.stack.derived.readings import Readings
 from zerostate.stack.derived.span_reader import Reading, batches
@@ -125,7 +125,7 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
         return [
             minute
             for minute in minutes
-            for sequence in [_last_change(state.entries.get(minute, Entry()))]
+            for sequence in [_last_change(state.entries.get(minute, FeedEntry()))]
             if sequence > self._cursor or minute in self._pending
             if not self._has_received(minute, state.epoch, sequence)
         ]
@@ -197,7 +197,7 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
 
     def _is_intact(self, minute: int, state: FeedState) -> bool:
         # The feed forgets a minute that has lost all its spans.
-        entry = state.entries.get(minute, Entry(expired=state.sequence + 1))
+        entry = state.entries.get(minute, FeedEntry(expired=state.sequence + 1))
         return self._has_received(
             minute, state.epoch, max(entry.expired, entry.deleted)
         )
@@ -263,7 +263,7 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
         self._pending = pending
 
 
-def _last_change(entry: Entry) -> int:
+def _last_change(entry: FeedEntry) -> int:
     """Return the sequence number at which the spans of a minute last changed."""
     return max(entry.arrived, entry.expired, entry.deleted)
 

@@ -26,7 +26,7 @@ from zerostate.trace_analysis.incidents.detector import records as detector
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.episodes import episode
 from zerostate.trace_analysis.incidents.episodes.charts import Chart
-from zerostate.trace_analysis.incidents.grouping.affected import Impact
+from zerostate.trace_analysis.incidents.grouping.affected import OperationImpact
 from zerostate.trace_analysis.incidents.holds.situation import Signs
 from zerostate.trace_analysis.incidents.lifecycle import rounds
 from zerostate.trace_analysis.incidents.lifecycle.incident import Severity
@@ -215,7 +215,7 @@ class _Episode(_Map):
     failing_s: float = 0
     failed_share: float = 0
     delay_s: float = 0
-    excuse: str = ""
+    hold_rule: str = msgspec.field(default="", name="excuse")
     is_minor: bool = False
     is_period: bool = False
     served: float = 0
@@ -341,7 +341,7 @@ PARTS: Final[dict[type, type]] = {
     detector.Query: _Query,
     detector.Reason: _Reason,
     episode.Cause: _Cause,
-    Impact: _Impact,
+    OperationImpact: _Impact,
     episode.Example: _Example,
     Chart: _Chart,
     episode.Episode: _Episode,

@@ -17,7 +17,7 @@ from zerostate.errors import (
 )
 from zerostate.stack.derived.consumer import Consumer, with_repair
 from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
-from zerostate.stack.derived.feed import RECENT_S, Entry, FeedState
+from zerostate.stack.derived.feed import RECENT_S, FeedEntry, FeedState
 from zerostate.stack.derived.limits import LIVE_S, SLICE_S
 from zerostate.stack.error_groups.failures import Failures, Mark, has_mark
 from zerostate.stack.error_groups.marked_minutes import MarkedMinutes
@@ -342,7 +342,7 @@ def _minutes(period: int) -> range:
     return range(period * PERIOD_MINUTES, (period + 1) * PERIOD_MINUTES)
 
 
-def _entries(period: int, feed: FeedState) -> list[Entry]:
+def _entries(period: int, feed: FeedState) -> list[FeedEntry]:
     return [feed.entries[each] for each in _minutes(period) if each in feed.entries]
 
 
@@ -351,9 +351,11 @@ def _totals(period: int, feed: FeedState) -> Period:
     return Period(sum(e.spans for e in entries), sum(e.exceptions for e in entries))
 
 
-def _last(period: int, feed: FeedState) -> Entry:
+def _last(period: int, feed: FeedState) -> FeedEntry:
     """Return the highest sequence numbers among the minutes of a period."""
-    return Entry._make(map(max, zip(Entry(), *_entries(period, feed), strict=True)))
+    return FeedEntry._make(
+        map(max, zip(FeedEntry(), *_entries(period, feed), strict=True))
+    )
 
 
 def _affected_periods(minute: int, feed: FeedState) -> range:

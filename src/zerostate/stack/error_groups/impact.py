@@ -12,7 +12,7 @@ from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS, TimedSpan
 from zerostate.trace_analysis.requests.model import (
     AnalysedSpan,
     Outcome,
-    Requests,
+    TraceRequests,
     Work,
 )
 from zerostate.trace_analysis.requests.roles import operation_name
@@ -32,7 +32,7 @@ def requests_of(
     spans: Sequence[SpanOutline],
     timings: Sequence[TimedSpan],
     rows: Sequence[StoredSpan],
-) -> Requests:
+) -> TraceRequests:
     """Divide a trace into requests. Only the spans among `rows` have attributes."""
     stored = {(row.span.span_id, row.span.kind): row for row in rows}
 
@@ -48,11 +48,11 @@ def requests_of(
             scope=row.origin.scope.name if row else "",
         )
 
-    return Requests(list(map(analysed, spans, timings)))
+    return TraceRequests(list(map(analysed, spans, timings)))
 
 
 def consequence_of(
-    origin: int, spans: Sequence[SpanOutline], requests: Requests
+    origin: int, spans: Sequence[SpanOutline], requests: TraceRequests
 ) -> Consequence:
     path = [origin]
     while (parent := requests.parents[path[-1]]) is not None:

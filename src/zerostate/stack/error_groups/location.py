@@ -16,7 +16,7 @@ from zerostate.trace_analysis.conventions import OVERLOAD_STATUSES
 from zerostate.trace_analysis.error_groups.origin import SpanOutcome, Step, error_origin
 from zerostate.trace_analysis.error_groups.stack_traces import MAX_LINE_CHARS
 from zerostate.trace_analysis.incidents.measure.spans import Shape
-from zerostate.trace_analysis.requests.model import Outcome, Requests
+from zerostate.trace_analysis.requests.model import Outcome, TraceRequests
 from zerostate.trace_analysis.span_kind import Kind
 
 
@@ -122,7 +122,7 @@ def _refined(
     outcomes: list[SpanOutcome],
     logs: Sequence[Attributes],
     rows: Sequence[StoredSpan],
-    requests: Requests,
+    requests: TraceRequests,
 ) -> Location:
     """Add the attributes of failures and of their retries to `outcomes`, and search again."""
     spans = coarse.spans

@@ -32,7 +32,7 @@ from zerostate.stack.error_groups.table import Occurrences
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import minutes_of
-from zerostate.stack.triage.store import Entry, Section
+from zerostate.stack.triage.store import Section, TriageEntry
 
 STATES: Final = ("open", "resolved", "ignored")
 """The states that can be set. A resolved group becomes ``regressed`` by recurring."""
@@ -67,7 +67,7 @@ class ErrorTriage:
         self.search: Final = FailureSearch(reader, evaluator.data.sources.logs)
         self.history: Final = ErrorHistory(reader, self.search, evaluator)
 
-    def decisions(self) -> Mapping[str, Entry]:
+    def decisions(self) -> Mapping[str, TriageEntry]:
         return self._store.entries(_DECISIONS)
 
     async def groups(self, window: Window, *, waits: bool = True) -> Grouping:
@@ -267,7 +267,7 @@ class ErrorTriage:
             earlier = entries.pop(key, None)
             hashes = grouping.hashes.get(key, earlier.hashes if earlier else ())
             if state != "open":
-                entries[key] = Entry(state, at_ns, hashes=hashes)
+                entries[key] = TriageEntry(state, at_ns, hashes=hashes)
 
         await self._store.update(_DECISIONS, change)
         return key
@@ -348,7 +348,7 @@ def _adopt(
 
 
 def _times_ns(
-    decisions: Mapping[str, Entry], state: str, ids: Iterable[str]
+    decisions: Mapping[str, TriageEntry], state: str, ids: Iterable[str]
 ) -> dict[str, int]:
     """Return the time since which each of some groups has been in a state."""
     return {
@@ -407,7 +407,7 @@ def _with_history(
     }
 
 
-def _with_status(group: ErrorGroup, entry: Entry | None) -> ErrorGroup:
+def _with_status(group: ErrorGroup, entry: TriageEntry | None) -> ErrorGroup:
     if entry is None:
         return group | {"status": "open"}
     status = cast("TriageStatus", entry.state)

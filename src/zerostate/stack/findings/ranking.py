@@ -17,7 +17,7 @@ from zerostate.stack.findings.schemas import (
     TraceFindings,
 )
 from zerostate.stack.findings.tally import (
-    Requests,
+    RequestTally,
     StoredTally,
     Tally,
     TraceTally,
@@ -289,7 +289,7 @@ def _ranked(
     ranked: list[RankedFinding] = []
     for problem in (each for each in tally.problems if each.service in services):
         service, operation, kind, _ = problem.key
-        own = requests.get((service, operation), Requests(service, operation, 0, 0))
+        own = requests.get((service, operation), RequestTally(service, operation, 0, 0))
         total, analysed = float(problem.analysed), own.analysed
         precision: Precision = "lower_bound"
         if problem.weight and is_exact and service not in weighted:

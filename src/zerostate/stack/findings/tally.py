@@ -24,7 +24,7 @@ Key: TypeAlias = tuple[Service, str, str, str]
 """Service, operation, kind and subject."""
 
 
-class Requests(NamedTuple):
+class RequestTally(NamedTuple):
     """The analysed requests of an operation, and the sum of their sampling weights."""
 
     service: Service
@@ -60,7 +60,7 @@ class Tally(NamedTuple):
     """
 
     traces: Sequence[tuple[tuple[Service, ...], int]] = ()
-    requests: Sequence[Requests] = ()
+    requests: Sequence[RequestTally] = ()
     problems: Sequence[Problem] = ()
 
     @classmethod
@@ -79,7 +79,7 @@ class Tally(NamedTuple):
         problems = list(map(_combined, groups.values()))
         problems.sort(key=lambda each: -max(each.weight, each.analysed) * each.cost_ns)
         requests = [
-            Requests(*key, count, weights[key]) for key, count in counts.items()
+            RequestTally(*key, count, weights[key]) for key, count in counts.items()
         ]
         return cls(list(traces.items()), requests, problems[:_MAX_PROBLEMS])
 
@@ -135,7 +135,7 @@ def tally_of(trace: Trace, now_ns: int) -> TraceTally:
     )
     tally = Tally(
         [(tuple(sorted(set(services))), 1)],
-        [Requests(*key, count, count) for key, count in requests.items()],
+        [RequestTally(*key, count, count) for key, count in requests.items()],
         [
             Problem(services[entry], analysed.finding_json(finding), 1, 1, [first_ns])
             for (entry, _, _), finding in distinct.items()

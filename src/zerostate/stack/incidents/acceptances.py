@@ -4,7 +4,7 @@ from collections import defaultdict
 from typing import Final
 
 from zerostate.stack.incidents.tracker import Results
-from zerostate.stack.triage.store import Entry, Section, TriageStore
+from zerostate.stack.triage.store import Section, TriageEntry, TriageStore
 from zerostate.trace_analysis.incidents.detector.records import track_hash
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S
@@ -34,7 +34,9 @@ async def accept(
         known = {key for e in results.records.values() for key in (e.id, *e.aliases)}
         for key in entries.keys() - known:
             del entries[key]
-        entries[incident.id] = Entry("accepted", now_ns, hashes=tuple(sorted(hashes)))
+        entries[incident.id] = TriageEntry(
+            "accepted", now_ns, hashes=tuple(sorted(hashes))
+        )
 
     await store.update(_SECTION, add)
 

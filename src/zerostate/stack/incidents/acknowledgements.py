@@ -5,7 +5,7 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.stack.incidents.schemas import Acknowledgement
-from zerostate.stack.triage.store import Entry, Section, TriageStore
+from zerostate.stack.triage.store import Section, TriageEntry, TriageStore
 from zerostate.trace_analysis.incidents.detector.records import Status
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
@@ -52,11 +52,13 @@ class Acknowledgements:
                     del entries[key]
             if by is not None:
                 now_ns = self._clock.wall_ns()
-                entries[incident_id] = Entry("acknowledged", now_ns, text={"by": by})
+                entries[incident_id] = TriageEntry(
+                    "acknowledged", now_ns, text={"by": by}
+                )
 
         await self._store.update(_SECTION, change)
 
-    def _current_id(self, key: str, entry: Entry) -> str:
+    def _current_id(self, key: str, entry: TriageEntry) -> str:
         """Return the id of an entry's incident, or '' if that has ended, recurred or escalated since."""
         incident, now_s = self._resolve(key), self._clock.wall_ns() / NS_PER_S
         if incident is None or incident.status(now_s) not in OPEN:

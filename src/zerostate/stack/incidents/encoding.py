@@ -9,7 +9,7 @@ from zerostate.stack.selection.incident_queries import affected_traces
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.episodes.episode import Example
-from zerostate.trace_analysis.incidents.grouping.affected import Impact
+from zerostate.trace_analysis.incidents.grouping.affected import OperationImpact
 from zerostate.trace_analysis.incidents.lifecycle import stalls
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
@@ -124,7 +124,7 @@ def _brief(incident: Incident, status: Status) -> schemas.Brief:
     }
 
 
-def _operation(impact: Impact) -> schemas.AffectedOperation:
+def _operation(impact: OperationImpact) -> schemas.AffectedOperation:
     row: schemas.AffectedOperation = {
         "service": impact.service,
         "operation": impact.operation,

@@ -16,7 +16,7 @@ from zerostate.stack.store.model.logs import StoredLog
 from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.episodes.episode import Episode, Example
-from zerostate.trace_analysis.incidents.episodes.outlines import outline
+from zerostate.trace_analysis.incidents.episodes.outlines import episode_without_spans
 from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Origin
@@ -114,7 +114,10 @@ async def log_episode(logs: LogReader | None, change: Change) -> Episode:
     ]
     name = own[0].origin.service_name if own else ""
     reasons = logged_exception(change, list(map(exception_of, own)), name)
-    return replace(outline(change, next(iter(examples), None)), reasons=tuple(reasons))
+    return replace(
+        episode_without_spans(change, next(iter(examples), None)),
+        reasons=tuple(reasons),
+    )
 
 
 def _series(log: StoredLog) -> Series:

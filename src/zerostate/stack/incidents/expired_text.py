@@ -22,7 +22,7 @@ from zerostate.trace_analysis.incidents.shared.facts import fact
 _KEPT_FIELDS: Final = (
     *("environment", "subsystem", "start_s", "end_s", "alarm_s", "known_s", "effect"),
     *("mechanism", "time_s", "requests", "failed_requests", "abnormal", "is_estimate"),
-    *("failing_s", "failed_share", "delay_s", "excuse"),
+    *("failing_s", "failed_share", "delay_s", "hold_rule"),
 )
 """The fields of an episode that remain. A new field is reset unless it is listed here."""
 

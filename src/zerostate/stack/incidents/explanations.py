@@ -26,10 +26,10 @@ from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.episodes.outlines import (
     chart_of,
     chart_step_s,
-    outline,
+    episode_without_spans,
 )
 from zerostate.trace_analysis.incidents.impact.windows import clusters, window_s
-from zerostate.trace_analysis.incidents.lifecycle.excuses import excused
+from zerostate.trace_analysis.incidents.lifecycle.excuses import harmless_changes
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.present import (
     latest_period,
@@ -214,7 +214,7 @@ class StoredExplanations:
         incidents = [with_bypass(each, changes) for each in incidents]
         counts = self._summariser.counts
         self.backlog = sum(counts.get(each, 1) for each in self._deferred)
-        holds = excused(found, incidents, _episodes_of(explained))
+        holds = harmless_changes(found, incidents, _episodes_of(explained))
         if self.backlog:
             # Until the past is explained, it is unknown which of its explanations are obsolete.
             explained, holds = self._explained | explained, []
@@ -288,7 +288,7 @@ class StoredExplanations:
         ):
             new = await self._explain(own, query, now_s) if query.changes else None
             explained |= {own: new} if new else {}
-            found.append([e for e in new.episodes if not e.excuse] if new else [])
+            found.append([e for e in new.episodes if not e.hold_rule] if new else [])
         return found[0], found[1]
 
     async def _explain(
@@ -340,7 +340,7 @@ class StoredExplanations:
         is_retry = old is not None and not old.is_settled and old[:3] == new[:3]
         if not (is_live or is_retry):
             self._deadline_s = min(self._deadline_s, monotonic() + SLICE_S)
-        failed = [outline(each, is_failed=True) for each in cluster]
+        failed = [episode_without_spans(each, is_failed=True) for each in cluster]
         episodes, is_complete = [] if query.healthy_s else failed, True
         with self._problems.isolate("the explanation of an incident"):
             query = query._replace(volume=new.volume, is_settled=is_settled)
@@ -405,7 +405,9 @@ class StoredExplanations:
         if first.description or (
             minute not in counts and minute not in hanging.summaries
         ):
-            return [] if query.healthy_s else list(map(outline, query.changes)), True
+            return [] if query.healthy_s else list(
+                map(episode_without_spans, query.changes)
+            ), True
         (first_s, end_s), reader = query.window_s, self._summariser.reader
         parts = await reader.window(first_s, end_s, counts, now_s)
         if query.healthy_s:

@@ -11,7 +11,7 @@ from typing import Final, final
 import numpy as np
 
 from zerostate.stack.running import RunningSpans
-from zerostate.stack.running.table import Entry
+from zerostate.stack.running.table import SpanReport
 from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
@@ -67,7 +67,7 @@ class HangingRequests:
         return float((rows["request_start_s"] + rows["request_time_s"]).max(initial=0))
 
 
-def _measure(entries: Sequence[Entry]) -> tuple[Charges, dict[int, Summary]]:
+def _measure(entries: Sequence[SpanReport]) -> tuple[Charges, dict[int, Summary]]:
     spans = columns_of(each.row(each.seen_ns) for each in entries)
     charges = charges_of(spans)
     rows, is_own = charges.rows, charges.has_signal(Signal.OWN)

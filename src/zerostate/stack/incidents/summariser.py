@@ -9,7 +9,7 @@ from typing import Final, TypeAlias, final
 import numpy as np
 
 from zerostate.stack.derived.database import Database
-from zerostate.stack.derived.feed import FIRST_SEQUENCE, Entry, FeedState
+from zerostate.stack.derived.feed import FIRST_SEQUENCE, FeedEntry, FeedState
 from zerostate.stack.derived.limits import LIVE_S, SLICE_S
 from zerostate.stack.derived.presence import Presence
 from zerostate.stack.derived.sources import Sources
@@ -150,7 +150,7 @@ class Summariser:
             self._database.update_records("cursors", {}, {"revision": _REVISION})
         self._revised = intact
 
-    def _prune_coarse(self, changes: Mapping[int, Entry]) -> None:
+    def _prune_coarse(self, changes: Mapping[int, FeedEntry]) -> None:
         """Prune coarsened minutes as soon as their spans expire, since their detail cannot be rebuilt."""
         expired = [
             number
@@ -344,7 +344,7 @@ class Summariser:
             for number, each in minutes.items()
             if each.logs > 0
             and not each.is_pruned
-            and not entries.get(number, Entry()).errors
+            and not entries.get(number, FeedEntry()).errors
         }
         with self._database.transaction():
             self.archive.update(unlogged)
@@ -402,7 +402,7 @@ class Summariser:
         return bool(old or pruned)
 
 
-def _has_grown(summarised: Minute | None, entry: Entry, cursor: int) -> bool:
+def _has_grown(summarised: Minute | None, entry: FeedEntry, cursor: int) -> bool:
     if summarised is None:
         return True
     # A few late spans must not replace the summary of a minute whose spans have expired.

@@ -91,7 +91,7 @@ _OFFSET_COLUMNS: Final = {Spans: 14, Events: 3, Links: 5}
 
 
 @dataclass(frozen=True, slots=True, eq=False, kw_only=True)
-class Requests:
+class ExportRequests:
     """Serialized export requests, with their resources and scopes.
 
     Attributes:
@@ -153,7 +153,7 @@ def decode_scope(raw: bytes) -> ScopeSpans:
 
 
 @dataclass(frozen=True, slots=True, eq=False, kw_only=True)
-class Columns(Requests):
+class Columns(ExportRequests):
     """The spans of one or more requests, in columnar form.
 
     Attributes:
@@ -235,9 +235,9 @@ class Columns(Requests):
 
 @final
 class Concatenation:
-    """Concatenation of several `Requests` that rebases their offsets and indices."""
+    """Concatenation of several `ExportRequests` that rebases their offsets and indices."""
 
-    def __init__(self, parts: Sequence[Requests]) -> None:
+    def __init__(self, parts: Sequence[ExportRequests]) -> None:
         self.data: Final[Numbers] = np.concatenate([part.data for part in parts])
         self.resources: Final = tuple(raw for part in parts for raw in part.resources)
         self.scopes: Final = tuple(raw for part in parts for raw in part.scopes)

@@ -8,7 +8,7 @@ import numpy as np
 from opentelemetry.proto.common.v1 import common_pb2
 
 from zerostate.stack.otlp.attribute_offsets import TEXT
-from zerostate.stack.otlp.columns import Concatenation, Requests
+from zerostate.stack.otlp.columns import Concatenation, ExportRequests
 from zerostate.stack.otlp.fields import Numbers, read_varints
 from zerostate.stack.otlp.model import AnyValue
 from zerostate.stack.otlp.protobuf_decode import value_of
@@ -34,7 +34,7 @@ class Records(NamedTuple):
     attributes: Numbers
     """Number of attributes."""
     resource: Numbers
-    """Index into `Requests.resources`."""
+    """Index into `ExportRequests.resources`."""
     scope: Numbers
 
 
@@ -42,7 +42,7 @@ _OFFSET_COLUMNS: Final = Records._fields.index("severity")
 
 
 @dataclass(frozen=True, slots=True, eq=False, kw_only=True)
-class LogColumns(Requests):
+class LogColumns(ExportRequests):
     """The log records of one or more requests, in columnar form.
 
     Attributes:

@@ -124,14 +124,14 @@ class Pipelines:
         self._running: list[Consumer[Any]] = []
         self._exporters: dict[tuple[str, str], Consumer[Any]] = {}
         self._starts = [(pipeline, self._build(pipeline)) for pipeline in all_pipelines]
-        self._all = Entry(start for _, start in self._starts[: len(pipelines)])
+        self._all = PipelineInput(start for _, start in self._starts[: len(pipelines)])
         used = {directory / _queue_name(*key) for key in self._exporters} | self._files
         for warning in orphan_warnings(directory, used):
             _log.warning(warning)
 
-    def entry(self, receiver: str) -> "Entry":
+    def entry(self, receiver: str) -> "PipelineInput":
         """Return a writer that feeds all traces pipelines that list `receiver`."""
-        return Entry(self._starts_of(receiver, "traces"))
+        return PipelineInput(self._starts_of(receiver, "traces"))
 
     def log_entry(self, receiver: str) -> LogWriter | None:
         """Return a writer for the logs pipelines of `receiver`, or None if there are none."""
@@ -139,12 +139,12 @@ class Pipelines:
         if not starts:
             return None
         pipelines = [pipeline for pipeline, _ in self._starts]
-        return processing_heartbeats(Entry(starts, "logs"), pipelines, receiver)
+        return processing_heartbeats(PipelineInput(starts, "logs"), pipelines, receiver)
 
     def metric_entry(self, receiver: str) -> LogWriter | None:
         """Like `log_entry`, for metrics pipelines."""
         starts = self._starts_of(receiver, "metrics")
-        return Entry(starts, "metrics") if starts else None
+        return PipelineInput(starts, "metrics") if starts else None
 
     def _starts_of(self, receiver: str, signal: PipelineSignal) -> list["_Start"]:
         return [
@@ -290,7 +290,7 @@ _Start: TypeAlias = tuple[PipelineAccount, Consumer[Any]]
 
 
 @final
-class Entry:
+class PipelineInput:
     """Fan-out from a receiver to its pipelines; a `ProtobufWriter` or a `LogWriter`."""
 
     def __init__(

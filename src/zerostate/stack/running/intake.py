@@ -14,7 +14,7 @@ from zerostate.stack.otlp.running_reports import (
     split_heartbeats,
     split_pending,
 )
-from zerostate.stack.running.table import Entry, RunningSpans
+from zerostate.stack.running.table import RunningSpans, SpanReport
 from zerostate.stack.store import Accepted, ProtobufWriter
 
 _LOGFIRE: Final = b"logfire."
@@ -94,6 +94,8 @@ class RunningIntake:
                     self._running.dropped += 1
                     continue
                 interval_ns = reports.intervals_ns.get(key, 0)
-                entry = Entry(key, payload, service, elapsed_ns, interval_ns, now_ns)
+                entry = SpanReport(
+                    key, payload, service, elapsed_ns, interval_ns, now_ns
+                )
                 entry.is_ended = key in reports.ended
                 self._running.report(entry)

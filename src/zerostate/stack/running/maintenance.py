@@ -11,7 +11,7 @@ from typing import Final, final
 from zerostate._base.files import remove_durably, replace_atomically
 from zerostate._base.platform.files import remove
 from zerostate.errors import StoreUnavailableError, ZeroStateError
-from zerostate.stack.running.table import Entry, RunningSpans
+from zerostate.stack.running.table import RunningSpans, SpanReport
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import Reader
 from zerostate.stack.store.model.records import END_OF_TIME_NS
@@ -143,7 +143,7 @@ class Maintenance:
                 self._saved_revision = revision
                 self._failure_log.recovered()
 
-    def _write(self, entries: Iterable[Entry], now_ns: int) -> None:
+    def _write(self, entries: Iterable[SpanReport], now_ns: int) -> None:
         spans = [
             {
                 "traces": b64encode(entry.payload).decode(),
@@ -168,7 +168,7 @@ class Maintenance:
                 raise ValueError(f"unsupported version {document['version']}")  # noqa: TRY301  # handled like damage
             now_ns = self._running.clock.wall_ns()
             for saved in document["spans"]:
-                entry = Entry(
+                entry = SpanReport(
                     (b"", b""),
                     b64decode(saved["traces"]),
                     "",

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.stack.running.alignment import align_ends
-from zerostate.stack.running.table import Entry, RunningSpans
+from zerostate.stack.running.table import RunningSpans, SpanReport
 from zerostate.stack.store import (
     Reader,
     SeriesPage,
@@ -129,7 +129,7 @@ class LiveReader(ForwardingReader):
         return tuple(sorted(ids)[:limit])
 
     async def _rows(
-        self, entries: list[Entry], finished_ids: Iterable[bytes]
+        self, entries: list[SpanReport], finished_ids: Iterable[bytes]
     ) -> list[StoredSpan]:
         """Decode the entries that are not finished, and remove the others from the table."""
         finished = set(finished_ids)
@@ -182,8 +182,8 @@ def _series(query: SeriesQuery, rows: Iterable[StoredSpan]) -> SeriesPage:
     return SeriesPage(sorted_series(measured))
 
 
-async def decode_rows(entries: list[Entry], now_ns: int) -> list[StoredSpan]:
-    """Return `Entry.row` of each entry, without blocking the event loop."""
+async def decode_rows(entries: list[SpanReport], now_ns: int) -> list[StoredSpan]:
+    """Return `SpanReport.row` of each entry, without blocking the event loop."""
     if not entries:
         return []
     return await asyncio.to_thread(lambda: [entry.row(now_ns) for entry in entries])

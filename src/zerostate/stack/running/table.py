@@ -35,7 +35,7 @@ _LATE_NS: Final = 3 * NS_PER_S // 2
 
 
 @dataclass(slots=True)
-class Entry:
+class SpanReport:
     """The latest report of a span. Times other than `elapsed_ns` are the stack's."""
 
     key: SpanKey
@@ -100,8 +100,8 @@ class RunningSpans:
         self.dropped = 0
         self.revision = 0
         """Incremented whenever a span is added, ended or removed."""
-        self._entries: OrderedDict[SpanKey, Entry] = OrderedDict()
-        self._traces: dict[bytes, dict[bytes, Entry]] = {}
+        self._entries: OrderedDict[SpanKey, SpanReport] = OrderedDict()
+        self._traces: dict[bytes, dict[bytes, SpanReport]] = {}
         self._finished: OrderedDict[SpanKey, None] = OrderedDict()
         self._bytes = 0
         self._next_eviction_ns = 0
@@ -109,17 +109,17 @@ class RunningSpans:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def __iter__(self) -> Iterator[Entry]:
+    def __iter__(self) -> Iterator[SpanReport]:
         """Iterate over a copy of the table, least recently reported first."""
         return iter(list(self._entries.values()))
 
-    def of_trace(self, trace_id: bytes) -> list[Entry]:
+    def of_trace(self, trace_id: bytes) -> list[SpanReport]:
         return list(self._traces.get(trace_id, {}).values())
 
     def trace_ids(self) -> Iterable[bytes]:
         return self._traces.keys()
 
-    def report(self, entry: Entry) -> None:
+    def report(self, entry: SpanReport) -> None:
         """Insert or refresh a span, unless a later state is already known."""
         if entry.key[0] in self.deleted:
             return
@@ -175,7 +175,7 @@ class RunningSpans:
             del self._traces[key[0]]
         return True
 
-    def _make_space(self, entry: Entry, known: Entry | None) -> bool:
+    def _make_space(self, entry: SpanReport, known: SpanReport | None) -> bool:
         """Return whether `entry` fits in place of `known`, evicting others if necessary."""
 
         def fits() -> bool:

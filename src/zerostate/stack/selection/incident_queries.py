@@ -16,7 +16,10 @@ from zerostate.stack.selection.request_queries import (
     failed_query,
 )
 from zerostate.stack.selection.schemas import AffectedTraces
-from zerostate.trace_analysis.incidents.grouping.affected import MAX_TRACES, Impact
+from zerostate.trace_analysis.incidents.grouping.affected import (
+    MAX_TRACES,
+    OperationImpact,
+)
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
@@ -45,7 +48,9 @@ _NO_IDS: Final = (
 )
 
 
-def affected_traces(incident: Incident, impact: Impact, end_s: float) -> AffectedTraces:
+def affected_traces(
+    incident: Incident, impact: OperationImpact, end_s: float
+) -> AffectedTraces:
     """Return the queries for one of `Incident.operations`, in an incident that lasts until `end_s`."""
     parts = [
         each
@@ -110,7 +115,9 @@ def _failure(incident: Incident, contents: Contents) -> str:
     return failed_condition(contents)
 
 
-def _symptoms(incident: Incident, parts: Sequence[Impact], contents: Contents) -> str:
+def _symptoms(
+    incident: Incident, parts: Sequence[OperationImpact], contents: Contents
+) -> str:
     """Return a condition for the requests whose own span shows harm, or nothing."""
     main = incident.main
     terms = [_failure(incident, contents)] if any(each.failed for each in parts) else []

@@ -8,7 +8,7 @@ from zerostate.stack.store.model.records import SampledSpan
 from zerostate.stack.traceql.syntax import (
     Compare,
     MetricsFunction,
-    Series,
+    SeriesExpression,
     SpansetExpression,
 )
 
@@ -47,7 +47,7 @@ class SpanSet(NamedTuple):
         """
         start_ns, end_ns = self.times
         query = SeriesQuery(
-            metrics=Series(self.spans, measure),
+            metrics=SeriesExpression(self.spans, measure),
             start_ns=start_ns,
             end_ns=end_ns,
             step_ns=end_ns - start_ns,

@@ -39,7 +39,7 @@ from zerostate.stack.traceql.syntax import (
     Literal,
     MetricsFunction,
     Scope,
-    Series,
+    SeriesExpression,
     TextSearch,
     Type,
     is_span_level,
@@ -237,7 +237,7 @@ class _LogAwareReader(ForwardingReader):
 def _count_grouping(metrics: object) -> tuple[Attribute | Field, ...] | None:
     """Return the ``by`` fields, if each span adds to the result independently of others."""
     match metrics:
-        case Series(
+        case SeriesExpression(
             spans=Filter(condition=condition),
             measure=MetricsFunction(function="count_over_time" | "rate", by=by),
         ) if condition is None or is_span_level(condition):

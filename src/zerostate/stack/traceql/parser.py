@@ -37,7 +37,7 @@ from zerostate.stack.traceql.syntax import (
     Scalar,
     ScalarFilter,
     Select,
-    Series,
+    SeriesExpression,
     SpansetAnd,
     SpansetExpression,
     SpansetOr,
@@ -88,7 +88,7 @@ def parse(query: str) -> Query:
     if isinstance(root, ScalarFilter):
         root = Pipeline(Filter(None), (root,))
     if not isinstance(
-        root, SpansetExpression | Series | MetricsFilter | MetricsArithmetic
+        root, SpansetExpression | SeriesExpression | MetricsFilter | MetricsArithmetic
     ):
         raise cursor.error(
             start, "a scalar is not a valid query; add a comparison such as > 1"
@@ -116,7 +116,7 @@ def _pipeline(cursor: Cursor) -> _Node:
         if isinstance(stage, MetricsFunction | GroupBy | ScalarFilter):
             stage = of_matching_items(check_size(stage), spans)
         if isinstance(stage, (MetricsFunction, Compare)):
-            first, stages = _thresholds(cursor, Series(spans, stage)), []
+            first, stages = _thresholds(cursor, SeriesExpression(spans, stage)), []
         else:
             stages.append(stage)
     if isinstance(first, SpansetExpression) and stages:

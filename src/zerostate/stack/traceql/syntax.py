@@ -371,7 +371,7 @@ class Threshold:
 
 
 @dataclass(frozen=True, slots=True)
-class Series:
+class SeriesExpression:
     """A metrics function applied to a spanset expression."""
 
     spans: SpansetExpression
@@ -395,7 +395,7 @@ class MetricsArithmetic:
     right: "Metrics"
 
 
-Metrics: TypeAlias = Series | MetricsFilter | MetricsArithmetic | Literal
+Metrics: TypeAlias = SeriesExpression | MetricsFilter | MetricsArithmetic | Literal
 """A metrics expression. A literal is a constant series."""
 
 

@@ -23,7 +23,7 @@ MAX_ENTRIES: Final = 10_000
 """Maximum number of entries in a section. Every change rewrites the file: about 2 MB."""
 
 
-class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
+class TriageEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """A decision. Only `text` may contain text from users or from telemetry.
 
     Attributes:
@@ -41,7 +41,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     text: dict[str, str] = {}  # msgspec copies an empty default
 
 
-Section = dict[str, Entry]
+Section = dict[str, TriageEntry]
 
 
 class _Header(msgspec.Struct):
@@ -72,7 +72,7 @@ class TriageStore:
         self._sections = _read(self._path) if self._path else {}
         self._lock = asyncio.Lock()
 
-    def entries(self, section: str) -> Mapping[str, Entry]:
+    def entries(self, section: str) -> Mapping[str, TriageEntry]:
         """Return a snapshot of a section, without I/O."""
         return self._sections.get(section, {})
 

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple, final
 from opentelemetry.util.types import AnyValue
 from typing_extensions import override
 
-from zerostate.telemetry.metering.series import Series
+from zerostate.telemetry.metering.series import InstrumentSeries
 from zerostate.telemetry.recorder.attributes import clean_mapping
 from zerostate.telemetry.recorder.warn_once import OnceLogger
 from zerostate.telemetry.sanitising.plain_values import PLAIN_TYPES
@@ -28,7 +28,7 @@ Redact = Callable[[Attributes], Attributes]
 
 
 class Aggregation(NamedTuple):
-    new_series: Callable[[Attributes], Series]
+    new_series: Callable[[Attributes], InstrumentSeries]
     field: Callable[[bytes], bytes]
     """Wraps the encoded points in the ``data`` field of a metric."""
     minimum: float = -sys.float_info.max
@@ -54,8 +54,8 @@ class Instrument:
         self._minimum: Final = aggregation.minimum
         self._keys: Final = keys
         self._once: Final = once
-        self._series: dict[str, Series] = {}
-        self._by_spelling: dict[tuple[object, ...], Series] = {}
+        self._series: dict[str, InstrumentSeries] = {}
+        self._by_spelling: dict[tuple[object, ...], InstrumentSeries] = {}
         """A cache of `_series`, by the attributes as the caller has ordered them."""
 
     def reset(self) -> None:

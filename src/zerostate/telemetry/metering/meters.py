@@ -18,9 +18,9 @@ from zerostate.telemetry.metering.instruments import (
 )
 from zerostate.telemetry.metering.series import (
     Buckets,
+    InstrumentSeries,
     LastValue,
     MeterScope,
-    Series,
     gauge_field,
     histogram_field,
     metric_field,
@@ -39,8 +39,8 @@ _DEFAULT_BOUNDS: Final = (
 _NAME: Final = re.compile(r"[A-Za-z][\w./-]{0,254}", re.ASCII)
 _MAX_UNIT_CHARS: Final = 63
 
-_SUM: Final = Aggregation(Series, sum_field)
-_MONOTONIC_SUM: Final = Aggregation(Series, monotonic_sum_field)
+_SUM: Final = Aggregation(InstrumentSeries, sum_field)
+_MONOTONIC_SUM: Final = Aggregation(InstrumentSeries, monotonic_sum_field)
 _GAUGE: Final = Aggregation(LastValue, gauge_field)
 _AGGREGATIONS: Final = {
     "counter": _MONOTONIC_SUM._replace(minimum=0),

@@ -33,14 +33,14 @@ def _atomic(method: _Method) -> _Method:
     of SIGTERM collects the metrics. The lock is therefore re-entrant.
     """
 
-    def locked(self: "Series", *args: object) -> object:
+    def locked(self: "InstrumentSeries", *args: object) -> object:
         with self.lock:
             return method(self, *args)
 
     return method if _HAS_GIL else cast("_Method", locked)
 
 
-class Series:
+class InstrumentSeries:
     """A sum. Its subclasses aggregate in other ways."""
 
     __slots__ = ("attributes", "lock", "start_ns", "value")
@@ -62,7 +62,7 @@ class Series:
 
 
 @final
-class LastValue(Series):
+class LastValue(InstrumentSeries):
     __slots__ = ()
 
     @override
@@ -75,7 +75,7 @@ class LastValue(Series):
 
 
 @final
-class Buckets(Series):
+class Buckets(InstrumentSeries):
     """A histogram, whose `value` is the sum of its measurements."""
 
     __slots__ = ("_bounds", "_counts", "_max", "_min")

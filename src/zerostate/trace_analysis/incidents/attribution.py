@@ -34,7 +34,7 @@ from zerostate.trace_analysis.incidents.measure.statistics import evidence, medi
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.search.blame import Blame, periods_of
+from zerostate.trace_analysis.incidents.search.blame import SuspectedCause, periods_of
 from zerostate.trace_analysis.incidents.search.cover import search
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -106,9 +106,11 @@ def attribute(
     found = list(_symptoms(now, before))
     sums = by_subsystem([symptom for symptom, _, _ in found])
     blamed = search(now, list(map(Loss, sums)), Meters(), before)
-    blames = {id(e): blame for loss, blame in blamed.items() for e in loss.symptoms}
+    suspects = {
+        id(e): suspect for loss, suspect in blamed.items() for e in loss.symptoms
+    }
     candidates = [
-        _of_symptom(now, before, blames[id(each[0])], *each) for each in found
+        _of_symptom(now, before, suspects[id(each[0])], *each) for each in found
     ]
     if all(logs):
         templates = list(map(templates_by_request, (selection, baseline), logs))
@@ -258,7 +260,7 @@ def _evidence(tests: Sequence[_Test]) -> float:
 def _of_symptom(  # noqa: PLR0917  # private
     now: Timeline,
     before: Timeline,
-    blamed: Blame,
+    blamed: SuspectedCause,
     symptom: Symptom,
     score: float,
     strength: float,
@@ -287,7 +289,7 @@ def _of_symptom(  # noqa: PLR0917  # private
         symptom.rows["span"],
         Case(
             timeline=now,
-            blame=blamed,
+            suspect=blamed,
             symptoms=[symptom],
             periods=periods_of([symptom]),
             meters=Meters(),

@@ -104,7 +104,7 @@ class Request(NamedTuple):
 
 
 @final
-class Requests:
+class TraceRequests:
     """The division of a trace into requests. Spans are addressed by index.
 
     Attributes:

@@ -10,7 +10,7 @@ from kit.stack.spans import batch, of_service, span
 from zerostate.cli.main import main
 from zerostate.cli.stack.metrics import (
     MAX_SHOWN,
-    Series,
+    PlottedSeries,
     bars,
     compute,
     downsample,
@@ -30,7 +30,9 @@ def _drawn(*series, columns=60):
 
 
 def test_single_series_is_drawn_as_chart():
-    name, *rows, axis = _drawn(Series({"__name__": "rate"}, _minutes(8, 4, 0, 1)))
+    name, *rows, axis = _drawn(
+        PlottedSeries({"__name__": "rate"}, _minutes(8, 4, 0, 1))
+    )
 
     assert name == "rate"
     assert [row.strip() for row in rows] == [
@@ -44,7 +46,7 @@ def test_single_series_is_drawn_as_chart():
         "0 ┤██ █",
     ]
     assert axis.split()[0].endswith(":00")
-    assert _drawn(Series({"p": "0.95"}, _minutes(1)))[0] == "p=0.95"
+    assert _drawn(PlottedSeries({"p": "0.95"}, _minutes(1)))[0] == "p=0.95"
 
 
 @pytest.fixture
@@ -68,7 +70,9 @@ def in_utc(monkeypatch):
 )
 def test_axis_labels_align_with_columns(step_s, columns, axis):
     points = {step * step_s * 1_000: 1.0 for step in range(36)}
-    *_, first_row, shown = draw([Series({}, points)], step_s=step_s, columns=columns)
+    *_, first_row, shown = draw(
+        [PlottedSeries({}, points)], step_s=step_s, columns=columns
+    )
 
     assert shown == " " * (first_row.index("┤") + 1) + axis
 
@@ -76,7 +80,8 @@ def test_axis_labels_align_with_columns(step_s, columns, axis):
 def test_multiple_series_share_one_scale():
     labels = [{"service": "shöp", "name": "a"}, {"service": "銀行", "name": "b"}]
     header, first, second = _drawn(
-        Series(labels[0], _minutes(8, 4)), Series(labels[1], _minutes(1, 2))
+        PlottedSeries(labels[0], _minutes(8, 4)),
+        PlottedSeries(labels[1], _minutes(1, 2)),
     )
 
     assert header.startswith("service, name      MAX     LAST  ")
@@ -86,12 +91,12 @@ def test_multiple_series_share_one_scale():
 
 def test_missing_steps_are_gaps_and_excess_series_are_omitted():
     gap = {0: 1.0, 180_000: 1.0}
-    lines = _drawn(*(Series({"n": str(n)}, gap) for n in range(MAX_SHOWN + 2)))
+    lines = _drawn(*(PlottedSeries({"n": str(n)}, gap) for n in range(MAX_SHOWN + 2)))
 
     assert lines[1].endswith("█  █")
     assert len(lines) == MAX_SHOWN + 2
     assert lines[-1] == "… 2 more series; use --json to see all"
-    assert _drawn() == _drawn(Series({}, {})) == ["no data"]
+    assert _drawn() == _drawn(PlottedSeries({}, {})) == ["no data"]
 
 
 @pytest.mark.parametrize(
@@ -106,7 +111,10 @@ def test_missing_steps_are_gaps_and_excess_series_are_omitted():
     ],
 )
 def test_duration_values_have_units(traceql, high, low):
-    series = [Series({"n": "a"}, _minutes(1.5, 0.02)), Series({"n": "b"}, _minutes(0))]
+    series = [
+        PlottedSeries({"n": "a"}, _minutes(1.5, 0.02)),
+        PlottedSeries({"n": "b"}, _minutes(0)),
+    ]
     lines = draw(series, step_s=60, columns=60, write=value_formatter(traceql))
 
     assert list(lines)[1].startswith(f"a  {high.rjust(7)}  {low.rjust(7)}  █")
@@ -116,8 +124,8 @@ def test_duration_values_have_units(traceql, high, low):
 def test_unshared_labels_include_their_keys():
     both = {"of": "selection"}
     header, *lines = _drawn(
-        Series(both | {"name": "a"}, _minutes(1)),
-        Series(both | {"kind": "b"}, _minutes(2)),
+        PlottedSeries(both | {"name": "a"}, _minutes(1)),
+        PlottedSeries(both | {"kind": "b"}, _minutes(2)),
     )
 
     assert header.split()[0] == "of"
@@ -128,7 +136,7 @@ def test_unshared_labels_include_their_keys():
 
 
 def test_highest_series_are_drawn_when_truncated():
-    series = [Series({"n": str(n)}, _minutes(n)) for n in range(MAX_SHOWN + 5)]
+    series = [PlottedSeries({"n": str(n)}, _minutes(n)) for n in range(MAX_SHOWN + 5)]
     _, *lines, _ = _drawn(*series)
 
     assert sorted(int(line.split()[0]) for line in lines) == list(

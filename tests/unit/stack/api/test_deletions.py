@@ -23,7 +23,7 @@ from zerostate.stack.app.deletion_steps import unused_files
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.running import RunningSpans
-from zerostate.stack.running.table import Entry
+from zerostate.stack.running.table import SpanReport
 from zerostate.stack.ui import AccessGuard
 
 TRACES, LOGS = "/api/zs/delete/preview/traces", "/api/zs/delete/preview/logs"
@@ -34,7 +34,7 @@ def app():
     running = RunningSpans()
     for number, text in ((8, MARKER), (9, "bob")):
         key, payload = (trace_id(number), bytes(8)), call(number, text)[0].payload
-        running.report(Entry(key, payload, "web", 1, 0, running.clock.wall_ns()))
+        running.report(SpanReport(key, payload, "web", 1, 0, running.clock.wall_ns()))
     store = open_store(*call(1, "ann"), *call(2, MARKER), *call(3, MARKER, 60_000))
     return Starlette(routes=DeletionsApi(store, running, None, list).routes())
 

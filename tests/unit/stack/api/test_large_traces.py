@@ -22,7 +22,7 @@ from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.running import RunningSpans, live_reader
-from zerostate.stack.running.table import Entry
+from zerostate.stack.running.table import SpanReport
 from zerostate.stack.store.context.result_memory import ResultMemory
 from zerostate.stack.store.model.outlines import SpanLabels
 from zerostate.stack.store.queries import outlines
@@ -174,7 +174,7 @@ def test_running_span_that_ends_between_pages_may_be_missing(store, monkeypatch)
     running = RunningSpans()
     key = trace_id(2), span_id(2)
     payload = batch(of_service("web", span(2, 2, parent=1, start_ms=5000))).payload
-    running.report(Entry(key, payload, "web", 1, 0, running.clock.wall_ns()))
+    running.report(SpanReport(key, payload, "web", 1, 0, running.clock.wall_ns()))
 
     async def work():
         trace = large_traces.LargeTrace(live_reader(store.reader, running), trace_id(2))

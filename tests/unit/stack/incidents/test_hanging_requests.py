@@ -16,7 +16,7 @@ from zerostate.stack.incidents.hanging_requests import HangingRequests
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.running import RunningSpans
-from zerostate.stack.running.table import Entry
+from zerostate.stack.running.table import SpanReport
 from zerostate.stack.triage.store import TriageStore
 from zerostate.testing import FakeClock
 from zerostate.units import NS_PER_S
@@ -32,7 +32,7 @@ def _heartbeat(running, reported, elapsed_s, resource=(), service="web"):
     key = reported.trace_id, reported.span_id
     payload = batch(of_service(service, reported, resource=resource)).payload
     times_ns = elapsed_s * NS_PER_S, 10 * NS_PER_S, running.clock.wall_ns()
-    running.report(Entry(key, payload, service, *times_ns))
+    running.report(SpanReport(key, payload, service, *times_ns))
     return key
 
 

@@ -45,8 +45,8 @@ def _has_cursed_span(spans):
     return any(spans.origins[at].name == "cursed" for at in spans.rows["origin"])
 
 
-def _is_cursed_alarm(suspicion):
-    return suspicion.track.series.server == "cursed"
+def _is_cursed_alarm(alarm):
+    return alarm.track.series.server == "cursed"
 
 
 def _has_cursed_change(_timeline, changes):

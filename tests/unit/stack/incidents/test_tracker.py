@@ -7,7 +7,7 @@ import pytest
 from kit.stack.recording import Recording
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import rules
-from zerostate.trace_analysis.incidents.holds.harm import Excuse
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.facts import fact
 
@@ -19,7 +19,7 @@ def test_incident_is_held_only_if_all_its_changes_are(monkeypatch, free):
         if change.track.series.operation == free:
             return None
         until_s = math.ceil(change.start_s) + 3_600
-        return Excuse(Hold("test", fact("no_requests"), until_s, is_listed=True))
+        return BoundedHold(Hold("test", fact("no_requests"), until_s, is_listed=True))
 
     monkeypatch.setattr(rules, "RULES", [(judge, [Effect.FAILING])])
     spans = Recording()

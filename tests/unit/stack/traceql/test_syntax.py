@@ -28,7 +28,7 @@ from zerostate.stack.traceql.syntax import (
     ScalarFilter,
     Scope,
     Select,
-    Series,
+    SeriesExpression,
     SpansetAnd,
     SpansetOr,
     Structural,
@@ -186,7 +186,7 @@ def test_metrics_query_with_threshold_topk_and_hints():
     )
 
     measure = MetricsFunction("quantile_over_time", DURATION, (0.99, 0.5), (SERVICE,))
-    slow = MetricsFilter(Series(ALL, measure), Threshold(">", 1.0))
+    slow = MetricsFilter(SeriesExpression(ALL, measure), Threshold(">", 1.0))
     assert parsed.root == MetricsFilter(slow, Top(3, is_bottom=False))
     assert parsed.hints == (("exemplars", True), ("name", "x"))
 
@@ -195,7 +195,9 @@ def test_metrics_arithmetic():
     parsed = parse("({ span.a } | rate()) / ({ } | rate()) * 100 > 10").root
 
     rate = MetricsFunction("rate", None, (), ())
-    ratio = MetricsArithmetic("/", Series(Filter(is_true(A)), rate), Series(ALL, rate))
+    ratio = MetricsArithmetic(
+        "/", SeriesExpression(Filter(is_true(A)), rate), SeriesExpression(ALL, rate)
+    )
     assert parsed == MetricsFilter(
         MetricsArithmetic("*", ratio, number(100)), Threshold(">", 10)
     )
@@ -208,7 +210,9 @@ def test_metrics_arithmetic():
 def test_compare_arguments(arguments, rest):
     parsed = parse(f"{{ }} | compare({{ span.a }}{arguments})").root
 
-    assert parsed == Series(ALL, Compare(Filter(is_true(A)), *rest, with_roots=True))
+    assert parsed == SeriesExpression(
+        ALL, Compare(Filter(is_true(A)), *rest, with_roots=True)
+    )
 
 
 @pytest.mark.parametrize(

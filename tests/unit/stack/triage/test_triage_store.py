@@ -16,10 +16,10 @@ from zerostate.errors import (
 from zerostate.stack.access.token_file import add_token
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
 from zerostate.stack.triage import store as triage_store
-from zerostate.stack.triage.store import TRIAGE_FILE, Entry, TriageStore
+from zerostate.stack.triage.store import TRIAGE_FILE, TriageEntry, TriageStore
 from zerostate.stack.ui import AccessGuard
 
-ENTRY = Entry("ignored", 5, hashes=("ab",))
+ENTRY = TriageEntry("ignored", 5, hashes=("ab",))
 
 
 def put(key, entry=ENTRY):
@@ -42,7 +42,7 @@ def test_concurrent_changes_survive_a_restart_and_a_backup(tmp_path):
 
 def test_erase_text_keeps_the_decisions(tmp_path):
     store = TriageStore(tmp_path)
-    commented = Entry("ignored", 5, hashes=("ab",), text={"comment": "for Ann"})
+    commented = TriageEntry("ignored", 5, hashes=("ab",), text={"comment": "for Ann"})
     asyncio.run(store.update("other", put("a", commented)))
     asyncio.run(store.erase_text())
     assert all(b"Ann" not in path.read_bytes() for path in tmp_path.iterdir())

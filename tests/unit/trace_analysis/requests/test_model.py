@@ -3,7 +3,7 @@
 import pytest
 
 from zerostate.trace_analysis.clock_skew import TimedSpan
-from zerostate.trace_analysis.requests.model import AnalysedSpan, Requests
+from zerostate.trace_analysis.requests.model import AnalysedSpan, TraceRequests
 
 _QUERY = {"db.system": "mysql"}
 _GRAPHQL = {"graphql.operation.type": "query"}
@@ -39,7 +39,7 @@ def _requests(*spans, scope=""):
         analysed.append(AnalysedSpan(timed, span.get("service", "api"), *fields, scope))
     return [
         f"{each.work.name} {each.operation} {each.outcome.name}"
-        for each in Requests(analysed).by_entry.values()
+        for each in TraceRequests(analysed).by_entry.values()
     ]
 
 

@@ -18,7 +18,7 @@ from zerostate.stack.api.params import (
 )
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.running.readers import decode_rows
-from zerostate.stack.running.table import MAX_SPANS, Entry, RunningSpans
+from zerostate.stack.running.table import MAX_SPANS, RunningSpans, SpanReport
 from zerostate.stack.store import StoredSpan
 from zerostate.stack.store.model.service_identity import Service, plain_names
 from zerostate.trace_analysis.span_state import SpanState
@@ -90,7 +90,7 @@ class RunningApi:
         )
 
 
-def _span_json(entry: Entry, row: StoredSpan) -> RunningSpan:
+def _span_json(entry: SpanReport, row: StoredSpan) -> RunningSpan:
     span = row.span
     listed: RunningSpan = {
         "traceId": span.trace_id.hex(),

@@ -16,7 +16,7 @@ from zerostate.stack.api.native.schemas import Silence, SilenceList
 from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.time_range import parse_time_ns
-from zerostate.stack.triage.store import Entry
+from zerostate.stack.triage.store import TriageEntry
 from zerostate.units import NS_PER_S
 
 MAX_DURATION_NS: Final = 365 * 86_400 * NS_PER_S
@@ -70,7 +70,7 @@ class SilencesApi:
         start = get_param(params, "start")
         start_ns = parse_time_ns(*start) if start else None
 
-        def audit(key: str, entry: Entry) -> None:
+        def audit(key: str, entry: TriageEntry) -> None:
             times = {
                 "start": format_time(entry.at_ns),
                 "until": format_time(entry.until_ns),
@@ -103,7 +103,7 @@ def _parse_labels(text: str) -> dict[str, str]:
     return labels
 
 
-def _json(key: str, entry: Entry, *, is_pending: bool) -> Silence:
+def _json(key: str, entry: TriageEntry, *, is_pending: bool) -> Silence:
     return {
         "id": key,
         "labels": json.loads(entry.text.get("labels", "{}")),

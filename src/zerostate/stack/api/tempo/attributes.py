@@ -37,7 +37,7 @@ from zerostate.stack.traceql.syntax import (
     MetricsFunction,
     Pipeline,
     Scope,
-    Series,
+    SeriesExpression,
     SpansetExpression,
     Top,
     Type,
@@ -140,7 +140,9 @@ class AttributesApi:
             return await self._searchable_attributes(), False
         # compare() enumerates every span and resource attribute.
         compare = Compare(Filter(None), 1, None, None)
-        page = await self._series(params, Series(parse_incomplete(query), compare))
+        page = await self._series(
+            params, SeriesExpression(parse_incomplete(query), compare)
+        )
         names = (name for series in page.series for name, _ in series.labels[1:])
         fields = (_field(name) for name in dict.fromkeys(names))
         compared = [field for field in fields if isinstance(field, Attribute)]
@@ -207,7 +209,7 @@ class AttributesApi:
         limit, remaining = _limit(params), field
         for _ in range(_MAX_ROUNDS):
             measure = MetricsFunction("count_over_time", None, (), (remaining,))
-            counts = Series(_having(remaining, spans), measure)
+            counts = SeriesExpression(_having(remaining, spans), measure)
             top = MetricsFilter(counts, Top(limit + 1, is_bottom=False))
             page = await self._series(params, top)
             previous_count = len(labels)

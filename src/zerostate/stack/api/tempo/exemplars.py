@@ -21,7 +21,7 @@ from zerostate.stack.traceql.syntax import (
     Metrics,
     MetricsFilter,
     MetricsFunction,
-    Series,
+    SeriesExpression,
 )
 
 MAX_EXEMPLARS: Final = 15
@@ -117,7 +117,7 @@ def _candidate_points(
 def _is_counted(metrics: Metrics) -> bool:
     """Return whether the metric counts spans, so that an exemplar takes the point's value."""
     match metrics:
-        case Series(
+        case SeriesExpression(
             measure=MetricsFunction(of=None)
             | MetricsFunction(function="histogram_over_time")
         ):
@@ -125,11 +125,11 @@ def _is_counted(metrics: Metrics) -> bool:
     return False
 
 
-def _base_series(metrics: Metrics) -> Series | None:
+def _base_series(metrics: Metrics) -> SeriesExpression | None:
     """Return the underlying aggregation of `metrics`, or None for derived series."""
     while isinstance(metrics, MetricsFilter):
         metrics = metrics.metrics
     match metrics:
-        case Series(measure=MetricsFunction()):
+        case SeriesExpression(measure=MetricsFunction()):
             return metrics
     return None

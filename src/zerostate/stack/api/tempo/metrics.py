@@ -23,7 +23,7 @@ from zerostate.stack.traceql.syntax import (
     Metrics,
     MetricsFilter,
     MetricsFunction,
-    Series,
+    SeriesExpression,
 )
 
 MAX_POINTS: Final = 1_000_000
@@ -148,6 +148,6 @@ def _labels(labels: Labels, metrics: Metrics) -> list[JsonDict]:
     while isinstance(metrics, MetricsFilter):
         metrics = metrics.metrics
     match metrics:
-        case Series(measure=MetricsFunction(function=name)):
+        case SeriesExpression(measure=MetricsFunction(function=name)):
             return [label("__name__", name)]
     return []

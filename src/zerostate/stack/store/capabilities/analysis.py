@@ -20,7 +20,7 @@ from zerostate.stack.traceql.syntax import (
     Filter,
     Intrinsic,
     MetricsFunction,
-    Series,
+    SeriesExpression,
     SpansetExpression,
     Type,
     Unary,
@@ -212,7 +212,7 @@ async def population_of(
     for function, width_ns in ((_MEDIAN, length_ns), (_COUNT, step_ns)):
         page = await reader.series(
             SeriesQuery(
-                metrics=Series(spanset, function),
+                metrics=SeriesExpression(spanset, function),
                 start_ns=first_ns,
                 end_ns=last_ns + 1,
                 step_ns=width_ns,

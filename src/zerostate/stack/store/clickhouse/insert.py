@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import Attributes, service_name
 from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
-from zerostate.stack.otlp.columns import Columns, Events, Links, Requests, Spans
+from zerostate.stack.otlp.columns import Columns, Events, ExportRequests, Links, Spans
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.groups import Counts
 from zerostate.stack.otlp.log_columns import LogColumns, Records
@@ -134,7 +134,9 @@ def _table(
     return table if is_kept.all() else table.filter(pa.array(is_kept))
 
 
-def _origins(columns: Requests, resource: Numbers, scope: Numbers) -> dict[str, object]:
+def _origins(
+    columns: ExportRequests, resource: Numbers, scope: Numbers
+) -> dict[str, object]:
     resources, scopes = columns.resource_spans(), columns.scope_spans()
     return {
         "ServiceName": _take(
@@ -155,7 +157,7 @@ def _origins(columns: Requests, resource: Numbers, scope: Numbers) -> dict[str, 
     }
 
 
-def _ids_or_empty(columns: Requests, offsets: Numbers, width: int) -> list[str]:
+def _ids_or_empty(columns: ExportRequests, offsets: Numbers, width: int) -> list[str]:
     zero_id = bytes(width).hex()
     return [
         "" if hex_id == zero_id else hex_id
@@ -163,7 +165,7 @@ def _ids_or_empty(columns: Requests, offsets: Numbers, width: int) -> list[str]:
     ]
 
 
-def _ids(columns: Requests, positions: Numbers, width: int) -> pa.Array:
+def _ids(columns: ExportRequests, positions: Numbers, width: int) -> pa.Array:
     digits = columns.values(positions, f"V{width}").tobytes().hex().encode()
     offsets = np.arange(0, len(digits) + 1, width * 2, dtype=np.int32)
     return pa.StringArray.from_buffers(
@@ -171,7 +173,7 @@ def _ids(columns: Requests, positions: Numbers, width: int) -> pa.Array:
     )
 
 
-def _strings(columns: Requests, starts: Numbers, ends: Numbers) -> pa.Array:
+def _strings(columns: ExportRequests, starts: Numbers, ends: Numbers) -> pa.Array:
     return columns.texts(starts, ends).cast(_TEXT)
 
 
@@ -181,7 +183,7 @@ def _take(
     return pa.array(list(values), of_type).take(pa.array(indices, pa.int32()))
 
 
-def _attributes(columns: Requests, extents: Numbers, counts: Numbers) -> pa.Array:
+def _attributes(columns: ExportRequests, extents: Numbers, counts: Numbers) -> pa.Array:
     indices, distinct = AttributeOffsets.distinct((columns.data, *extents))
     pairs = [distinct.pair(index) for index in range(len(distinct))]
     return pa.MapArray.from_arrays(

@@ -34,7 +34,7 @@ from zerostate.stack.store.metrics.contract import (
     MetricInfo,
     Samples,
     Selection,
-    Series,
+    TimeSeries,
     check_size,
     kind_of,
 )
@@ -160,7 +160,7 @@ class MetricTables:
             deadline_s,
         )
         series = [
-            Series(
+            TimeSeries(
                 row[0],
                 kind_of(row[1], row[2], is_monotonic=row[3]),
                 row[4],

@@ -12,7 +12,7 @@ from zerostate.stack.traceql.syntax import (
     MetricsArithmetic,
     MetricsFilter,
     MetricsFunction,
-    Series,
+    SeriesExpression,
     Threshold,
     Top,
 )
@@ -37,11 +37,13 @@ def label_sort_key(labels: Labels) -> tuple[tuple[str, str], ...]:
 
 
 def evaluate_metrics(
-    metrics: Metrics, query: SeriesQuery, measure: Callable[[Series], SeriesByLabels]
+    metrics: Metrics,
+    query: SeriesQuery,
+    measure: Callable[[SeriesExpression], SeriesByLabels],
 ) -> SeriesByLabels:
     """Evaluate `metrics`, calling `measure` for each metrics function in it."""
     match metrics:
-        case Series():
+        case SeriesExpression():
             return measure(metrics)
         case Literal(value=value):
             number = float(value) if isinstance(value, (int, float)) else None
@@ -60,12 +62,14 @@ def evaluate_metrics(
 
 
 def _operand(
-    metrics: Metrics, query: SeriesQuery, measure: Callable[[Series], SeriesByLabels]
+    metrics: Metrics,
+    query: SeriesQuery,
+    measure: Callable[[SeriesExpression], SeriesByLabels],
 ) -> SeriesByLabels:
     """Evaluate an operand of arithmetic. An ungrouped count of no spans is 0."""
     series = evaluate_metrics(metrics, query, measure)
     match metrics:
-        case Series(measure=MetricsFunction(of=None, by=())) if not series:
+        case SeriesExpression(measure=MetricsFunction(of=None, by=())) if not series:
             return {(): (0.0,) * query.step_count}
     return series
 

@@ -41,7 +41,7 @@ from zerostate.stack.traceql.syntax import (
     Intrinsic,
     MetricsFunction,
     Scope,
-    Series,
+    SeriesExpression,
     Type,
 )
 from zerostate.units import NS_PER_S
@@ -101,7 +101,7 @@ def _evaluate_series(
     query: SeriesQuery,
     traces: Iterable[Trace],
     estimated: set[tuple[int, Labels]],
-    series: Series,
+    series: SeriesExpression,
 ) -> SeriesByLabels:
     steps: list[list[Row]] = [[] for _ in range(query.step_count)]
     spans = resolve_links(series.spans, TraceLinks(traces))

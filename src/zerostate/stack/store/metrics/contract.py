@@ -44,7 +44,7 @@ class MetricInfo(NamedTuple):
     last_ns: int
 
 
-class Series(NamedTuple):
+class TimeSeries(NamedTuple):
     """A time series: the data points with one resource, scope and attribute set.
 
     Attributes:
@@ -123,7 +123,7 @@ EXEMPLARS: Final = pa.schema(
 
 @dataclass(frozen=True, slots=True)
 class Samples:
-    series: Sequence[Series] = ()
+    series: Sequence[TimeSeries] = ()
     points: pa.Table = field(default_factory=POINTS.empty_table)
     exemplars: pa.Table = field(default_factory=EXEMPLARS.empty_table)
 
@@ -142,7 +142,7 @@ class Samples:
         )
 
 
-def check_size(series: Sequence[Series]) -> None:
+def check_size(series: Sequence[TimeSeries]) -> None:
     """Raise `InvalidQueryError` if `series` exceed the limits of a query."""
     if len(series) > MAX_QUERY_SERIES:
         problem = f"more than {MAX_QUERY_SERIES:,} series"

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.stack.store.metrics.buckets import Floats, Integers
-from zerostate.stack.store.metrics.contract import Samples, Series
+from zerostate.stack.store.metrics.contract import Samples, TimeSeries
 from zerostate.stack.store.metrics.increments import (
     EXPORT,
     cumulative_increments,
@@ -26,7 +26,7 @@ has the total of the process's lifetime in an interval of a millisecond.
 class Curve(NamedTuple):
     """Levels, or the rates per second of a counter or of a histogram's sum, by time."""
 
-    series: Series
+    series: TimeSeries
     times_ns: Integers
     values: Floats
 

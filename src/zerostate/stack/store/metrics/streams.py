@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 
 from zerostate.stack.store.metrics.buckets import Floats, Integers, Mask
-from zerostate.stack.store.metrics.contract import Series
+from zerostate.stack.store.metrics.contract import TimeSeries
 from zerostate.units import NS_PER_S
 
 STALE_AFTER_NS: Final = 300 * NS_PER_S
@@ -60,7 +60,7 @@ class Stream:
         warnings: The reasons why the values may be inexact.
     """
 
-    def __init__(self, series: Series, points: pa.Table) -> None:
+    def __init__(self, series: TimeSeries, points: pa.Table) -> None:
         self.series = series
         self.points = points
         self.times: Integers = points["time_ns"].to_numpy()

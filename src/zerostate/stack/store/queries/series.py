@@ -72,7 +72,7 @@ from zerostate.stack.traceql.syntax import (
     MetricsFilter,
     MetricsFunction,
     Scope,
-    Series,
+    SeriesExpression,
     Top,
     Type,
     is_span_level,
@@ -133,14 +133,14 @@ class _SeriesEvaluator:
         self.estimated: set[tuple[int, Labels]] = set()
         self.samples: dict[str, SpanSample] = {}
 
-    def evaluate(self, series: Series) -> SeriesByLabels:
+    def evaluate(self, series: SeriesExpression) -> SeriesByLabels:
         """Evaluate `series`. On timeout, return the steps completed so far."""
         query, measure = self._query, series.measure
         points: dict[Labels, dict[int, float]] = defaultdict(dict)
         first_complete = query.step_count
         try:
             spans = resolve_links(series.spans, SqlLinks(self._snapshot))
-            series = Series(spans, measure)
+            series = SeriesExpression(spans, measure)
             for first, end in _windows(query.step_count, measure):
                 for step, labels, value in self._points(series, first, end):
                     if labels not in points:
@@ -167,7 +167,9 @@ class _SeriesEvaluator:
             for labels, samples in points.items()
         }
 
-    def _points(self, series: Series, first: int, end: int) -> Iterator[Point]:
+    def _points(
+        self, series: SeriesExpression, first: int, end: int
+    ) -> Iterator[Point]:
         """Yield the samples for steps `first` to `end`, exclusive."""
         query = self._query
         first_ns = query.start_ns + first * query.step_ns
@@ -200,7 +202,9 @@ class _SeriesEvaluator:
         else:
             yield from _function_points(spans, measure, query, end_ns, self.estimated)
 
-    def _sample(self, series: Series, first_ns: int, end_ns: int) -> list[Point] | None:
+    def _sample(
+        self, series: SeriesExpression, first_ns: int, end_ns: int
+    ) -> list[Point] | None:
         """Draw `samples` and return their points, or None if the spans are too large."""
         snapshot, query, measure = self._snapshot, self._query, series.measure
         compare = (
@@ -294,7 +298,7 @@ def _bounded(statement: exp.Select, query: SeriesQuery) -> exp.Select:
     limit = (max_reservations(_POINT_BYTES) or 0) + 1
     match query.metrics:
         case MetricsFilter(
-            Series(measure=MetricsFunction("rate" | "count_over_time")),
+            SeriesExpression(measure=MetricsFunction("rate" | "count_over_time")),
             Top(count, is_bottom=False),
         ) if query.step_count == 1:
             most_frequent = exp.Ordered(this=span_count(query), desc=True)

@@ -20,7 +20,7 @@ from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED
 
 
-class Alarm(NamedTuple):
+class SignificantWindow(NamedTuple):
     """A significant difference between a recent window of observations and its baseline.
 
     The slices select their histogram cells, and `level` is the lowest abnormal bucket.
@@ -46,7 +46,9 @@ class Test(NamedTuple):
     is_timed: bool = False
 
 
-def alarms(tracks: Array, steps: Array, cells: Array, test: Test) -> Iterator[Alarm]:
+def significant_windows(
+    tracks: Array, steps: Array, cells: Array, test: Test
+) -> Iterator[SignificantWindow]:
     """Yield an alarm for each window of time steps that differs significantly from its past.
 
     The histogram `cells` must be sorted by track and step. Within a step, the strongest alarm is
@@ -77,7 +79,7 @@ def alarms(tracks: Array, steps: Array, cells: Array, test: Test) -> Iterator[Al
             # The lowest abnormal level that the window has, whatever other steps have.
             levels = cells["level"][window]
             level = int(levels[levels >= table.levels[column]].min())
-            yield Alarm(window, baseline, level, float(scores[at]))
+            yield SignificantWindow(window, baseline, level, float(scores[at]))
 
 
 @final

@@ -5,7 +5,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.conventions import NETWORK_CHECKS
-from zerostate.trace_analysis.incidents.detector.materiality import Suspicion
+from zerostate.trace_analysis.incidents.detector.materiality import Alarm
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import CELL, Summary
@@ -44,7 +44,7 @@ def by_pool(summary: Summary, effect: Effect, step_s: int) -> dict[Track, list[i
 @rule
 def first_failure(
     track: Track, cells: Array, codes: list[int], since_s: float
-) -> Suspicion | None:
+) -> Alarm | None:
     """Return an alarm for the first step from `since_s` on with enough recent failed checks.
 
     `codes` identifies the series of the checks among the peer's `cells`.
@@ -59,5 +59,5 @@ def first_failure(
             baseline["start_s"] = step_s - QUIET_S
             baseline["count"] = baseline["weight"] = _ASSUMED_SUCCESSES
             window = cells[is_recent]
-            return Suspicion(track, STEP_S, MIN_EVIDENCE, window, failed, baseline)
+            return Alarm(track, STEP_S, MIN_EVIDENCE, window, failed, baseline)
     return None

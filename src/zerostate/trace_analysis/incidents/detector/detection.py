@@ -12,13 +12,17 @@ from typing import Final, final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector import checks, silences, traffic_loss
-from zerostate.trace_analysis.incidents.detector.alarms import Alarm, Test, alarms
+from zerostate.trace_analysis.incidents.detector.alarms import (
+    SignificantWindow,
+    Test,
+    significant_windows,
+)
 from zerostate.trace_analysis.incidents.detector.materiality import (
-    Suspicion,
+    Alarm,
     is_material,
     is_steady_growth,
 )
-from zerostate.trace_analysis.incidents.detector.period import Period
+from zerostate.trace_analysis.incidents.detector.period import StepBatch
 from zerostate.trace_analysis.incidents.detector.progress import (
     abnormal_of,
     follow,
@@ -52,9 +56,9 @@ _BATCH_CELLS: Final = 20_000
 """Short tracks are first tested together, which takes a fraction of the time."""
 
 
-def _differences(changes: Sequence[Change], period: Period) -> list[Change]:
+def _differences(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
     """Update and open the changes in which unusually many observations are slow, failed or the like."""
-    effects = effects_at(period.step_s)
+    effects = effects_at(batch.step_s)
     result, by_effect = [], defaultdict(list)
     for change in changes:
         if change.track.effect in effects and not change.track.symptom:
@@ -62,11 +66,11 @@ def _differences(changes: Sequence[Change], period: Period) -> list[Change]:
         else:
             result.append(change)
     for effect in effects:
-        result += _Detector(period.summary, effect, period).advance(by_effect[effect])
+        result += _Detector(batch.summary, effect, batch).advance(by_effect[effect])
     return result
 
 
-SYMPTOMS: Final[Sequence[Callable[[Sequence[Change], Period], list[Change]]]] = (
+SYMPTOMS: Final[Sequence[Callable[[Sequence[Change], StepBatch], list[Change]]]] = (
     _differences,
     silences.advance,
     traffic_loss.advance,
@@ -74,13 +78,13 @@ SYMPTOMS: Final[Sequence[Callable[[Sequence[Change], Period], list[Change]]]] = 
 """Each function updates and adds its own changes, and returns the others unchanged."""
 
 
-def advance(changes: Sequence[Change], period: Period) -> list[Change]:
+def advance(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
     """Run detection over one more period, and return the updated and the newly found changes."""
-    past = [each for each in changes if each.closed_s <= period.first_s]
-    recent = [each for each in changes if each.closed_s > period.first_s]
+    past = [each for each in changes if each.closed_s <= batch.first_s]
+    recent = [each for each in changes if each.closed_s > batch.first_s]
     for symptom in SYMPTOMS:
-        with period.problems.isolate("the detection of a symptom"):
-            recent = symptom(recent, period)
+        with batch.problems.isolate("the detection of a symptom"):
+            recent = symptom(recent, batch)
     return past + recent
 
 
@@ -88,15 +92,15 @@ def advance(changes: Sequence[Change], period: Period) -> list[Change]:
 class _Detector:
     """The detection of one effect in one period."""
 
-    def __init__(self, summary: Summary, effect: Effect, period: Period) -> None:
-        self._period, self._series = period, summary.series
+    def __init__(self, summary: Summary, effect: Effect, batch: StepBatch) -> None:
+        self._batch, self._series = batch, summary.series
         self._observer = Observer(summary, effect)
         # Failures that another version did not recognise would seem new.
-        self._obsolete_steps = period.obsolete_steps if effect in OUTCOMES else ()
-        self._checks = checks.by_pool(summary, effect, period.step_s)
+        self._obsolete_steps = batch.obsolete_steps if effect in OUTCOMES else ()
+        self._checks = checks.by_pool(summary, effect, batch.step_s)
         self._finer: defaultdict[int, list[Change]] = defaultdict(list)
-        for change in period.finer:
-            if change.closed_s > period.first_s and change.start_s < period.until_s:
+        for change in batch.finer:
+            if change.closed_s > batch.first_s and change.start_s < batch.until_s:
                 for code in self._observer.members.get(change.track, ()):
                     self._finer[code].append(change)
 
@@ -104,12 +108,12 @@ class _Detector:
         by_track = defaultdict(list)
         for change in sorted(changes, key=lambda each: each.alarm_s):
             by_track[change.track].append(change)
-        active = self._observer.active(self._period.since_s)
+        active = self._observer.active(self._batch.since_s)
         tracks = [each for each in active if each not in by_track]
-        isolate, part = self._period.problems.isolate, "the detection in a series"
+        isolate, part = self._batch.problems.isolate, "the detection in a series"
         # If the joint test fails, each track is tested alone.
         with isolate(part):
-            tracks = list(self._suspects(tracks))
+            tracks = list(self._significant_tracks(tracks))
         for track in dict.fromkeys([*by_track, *tracks, *self._checks]):
             own = by_track[track]
             with isolate(part):
@@ -119,7 +123,7 @@ class _Detector:
 
     def _cells(self, track: Track) -> Array:
         """Return a track's observations, except during changes already found with shorter time steps."""
-        cells, step_s = self._observer.of(track), self._period.step_s
+        cells, step_s = self._observer.of(track), self._batch.step_s
         members = self._observer.members.get(track, ())
         if not (codes := [code for code in members if code in self._finer]):
             return cells
@@ -140,7 +144,7 @@ class _Detector:
         return _known(cells, track)
 
     def _test(self, track: Track, since_s: float) -> Test:
-        step_s = self._period.step_s
+        step_s = self._batch.step_s
         scale = scale_of(track.series.signal, track.effect, step_s)
         is_timed = (
             track.effect is Effect.SLOW and step_s in thresholds.RESOLUTIONS_S[:2]
@@ -148,27 +152,27 @@ class _Detector:
         return Test(scale, min_rise(track, step_s), int(since_s // step_s), is_timed)
 
     def _steps(self, cells: Array) -> Array:
-        return np.asarray(cells["start_s"] // self._period.step_s, np.int64)
+        return np.asarray(cells["start_s"] // self._batch.step_s, np.int64)
 
-    def _suspects(self, tracks: Sequence[Track]) -> Iterator[Track]:
+    def _significant_tracks(self, tracks: Sequence[Track]) -> Iterator[Track]:
         """Yield the tracks with a statistically significant difference, even one too small to matter."""
         by_test = defaultdict(list)
         for track in tracks:
-            by_test[self._test(track, self._period.since_s)].append(track)
+            by_test[self._test(track, self._batch.since_s)].append(track)
         for test, own in by_test.items():
-            batch, parts, size = [], [], 0
+            pending, parts, size = [], [], 0
             for track in own:
-                batch.append(track)
+                pending.append(track)
                 parts.append(self._comparable(self._cells(track), track))
                 size += len(parts[-1])
                 if size >= _BATCH_CELLS or track is own[-1]:
-                    owners = np.repeat(np.arange(len(batch)), list(map(len, parts)))
+                    owners = np.repeat(np.arange(len(pending)), list(map(len, parts)))
                     cells = concatenate(parts)
-                    found = alarms(owners, self._steps(cells), cells, test)
+                    found = significant_windows(owners, self._steps(cells), cells, test)
                     yield from (
-                        batch[at] for at in {owners[a.window.start] for a in found}
+                        pending[at] for at in {owners[a.window.start] for a in found}
                     )
-                    batch, parts, size = [], [], 0
+                    pending, parts, size = [], [], 0
 
     def _nested(self, outer: Sequence[Change], known: Sequence[Change]) -> list[Change]:
         """Find the slowdowns that are several times worse than the one in which they begin.
@@ -191,7 +195,7 @@ class _Detector:
         cells = self._cells(track)
         while True:
             if changes and changes[-1].is_open:
-                followed = follow(changes.pop(), cells, self._period)
+                followed = follow(changes.pop(), cells, self._batch)
                 changes += followed
                 if len(followed) > 1:
                     continue
@@ -205,7 +209,7 @@ class _Detector:
             )
             if new is None:
                 return changes
-            changes.append(with_traced_calls(new, cells, self._period.summary))
+            changes.append(with_traced_calls(new, cells, self._batch.summary))
 
     def _next_nested(
         self, cells: Array, last: Change | None, outer: Sequence[Change]
@@ -215,7 +219,7 @@ class _Detector:
             is_inside = (cells["start_s"] >= first_s) & (
                 cells["start_s"] < each.closed_s
             )
-            if each.closed_s > self._period.since_s and is_inside.any():
+            if each.closed_s > self._batch.since_s and is_inside.any():
                 earlier = last if last and last.start_s >= first_s else None
                 if new := self._next(
                     each.track, cells[is_inside], earlier, is_nested=True
@@ -231,7 +235,7 @@ class _Detector:
         *,
         is_nested: bool = False,
     ) -> Change | None:
-        since_s, earliest_s = float(self._period.since_s), -math.inf
+        since_s, earliest_s = float(self._batch.since_s), -math.inf
         cells = self._comparable(cells, track)
         steps = self._steps(cells)
         if last is not None:
@@ -251,28 +255,32 @@ class _Detector:
             test = test._replace(
                 scale=test.scale._replace(ratio=thresholds.LASTING_SLOWDOWN_RATIO)
             )
-        for alarm in alarms(np.zeros(len(cells), np.int64), steps, cells, test):
-            window, baseline = cells[alarm.window], cells[alarm.baseline]
+        for significant in significant_windows(
+            np.zeros(len(cells), np.int64), steps, cells, test
+        ):
+            window, baseline = cells[significant.window], cells[significant.baseline]
             if failure and failure.window["start_s"][-1] <= window["start_s"][-1]:
                 break
             if self._is_accepted(track, baseline, window):
                 continue
-            if not (limits := self._limits(track, alarm, window, baseline, test.scale)):
+            if not (
+                limits := self._limits(track, significant, window, baseline, test.scale)
+            ):
                 continue
             is_abnormal, _ = abnormal_of(window, *limits)
-            suspicion = Suspicion(
+            alarm = Alarm(
                 track,
-                self._period.step_s,
-                alarm.evidence,
+                self._batch.step_s,
+                significant.evidence,
                 window,
                 window[is_abnormal],
                 baseline,
                 is_aftermath=window["start_s"][0]
                 < earliest_s + thresholds.RECURRENCE_S,
             )
-            is_continued = is_nested and is_steady_growth(suspicion)
-            if not is_continued and is_material(suspicion):
-                return open_change(suspicion, limits, self._series, earliest_s)
+            is_continued = is_nested and is_steady_growth(alarm)
+            if not is_continued and is_material(alarm):
+                return open_change(alarm, limits, self._series, earliest_s)
         return failure and open_change(failure, (HIT, {}), self._series, earliest_s)
 
     def _after(self, last: Change, cells: Array, steps: Array) -> tuple[Array, Array]:
@@ -312,7 +320,11 @@ class _Detector:
     @staticmethod
     @requirement
     def _limits(
-        track: Track, alarm: Alarm, window: Array, baseline: Array, scale: Scale
+        track: Track,
+        significant: SignificantWindow,
+        window: Array,
+        baseline: Array,
+        scale: Scale,
     ) -> tuple[int, dict[int, int]] | None:
         """Return the histogram bucket from which values are abnormal, and overrides for single series.
 
@@ -321,7 +333,7 @@ class _Detector:
         alarm.
         """
         if not track.is_pooled:
-            return alarm.level, {}
+            return significant.level, {}
         is_slow, limits = track.effect is Effect.SLOW, {}
         for code in np.unique(baseline["series"][baseline["series"] >= 0]).tolist():
             own = baseline[baseline["series"] == code]
@@ -332,10 +344,12 @@ class _Detector:
                 limits[code] = max(int(limit), int(highest) + 1)
             elif usual >= HIT:
                 limits[code] = IGNORED
-        level = IGNORED if is_slow else alarm.level
+        level = IGNORED if is_slow else significant.level
         is_abnormal, is_known = abnormal_of(window, level, limits)
         hits = window["weight"][is_abnormal].sum()
-        is_mixture = hits < window["weight"][window["level"] >= alarm.level].sum() / 2
+        is_mixture = (
+            hits < window["weight"][window["level"] >= significant.level].sum() / 2
+        )
         is_single = len(np.union1d(window["series"], baseline["series"])) == 1
         return (
             None if is_mixture or is_single or not is_known.any() else (level, limits)

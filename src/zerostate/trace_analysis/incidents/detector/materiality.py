@@ -39,7 +39,7 @@ _JUMP_RATIO: Final = 2
 """Durations that exceed the continued growth by this factor have another cause."""
 
 
-class Suspicion(NamedTuple):
+class Alarm(NamedTuple):
     """A statistically significant anomaly, with the histograms that show whether it matters.
 
     Attributes:
@@ -56,34 +56,32 @@ class Suspicion(NamedTuple):
 
 
 @rule
-def is_material(suspicion: Suspicion) -> bool:
-    effect = suspicion.track.effect
-    if not _persists(suspicion):
+def is_material(alarm: Alarm) -> bool:
+    effect = alarm.track.effect
+    if not _persists(alarm):
         return False
     if effect is Effect.FAILING:
         return True
     if effect is Effect.LOGGING:
-        return _is_new_record(suspicion)
+        return _is_new_record(alarm)
     if effect is Effect.REJECTING:
-        return _is_lockout(suspicion) or _displaces_successes(suspicion)
+        return _is_lockout(alarm) or _displaces_successes(alarm)
     if effect is Effect.HANGING:
         # Long requests are unfinished for several steps.
-        longest_s = suspicion.baseline["request_time_s"].max()
-        is_short = thresholds.MIN_GAP_RATIO * longest_s < suspicion.step_s
+        longest_s = alarm.baseline["request_time_s"].max()
+        is_short = thresholds.MIN_GAP_RATIO * longest_s < alarm.step_s
         # Spans also lack their parent if a new job is still running, or a filter drops it.
-        codes = np.unique(suspicion.baseline["series"]).tolist()
+        codes = np.unique(alarm.baseline["series"]).tolist()
         scopes = [None, *codes]
-        return bool(is_short) and any(
-            _displaces_successes(suspicion, e) for e in scopes
-        )
-    is_queue = suspicion.track.series.signal is Signal.QUEUE
-    return is_queue or (_is_noticeable(suspicion) and not _is_within_tail(suspicion))
+        return bool(is_short) and any(_displaces_successes(alarm, e) for e in scopes)
+    is_queue = alarm.track.series.signal is Signal.QUEUE
+    return is_queue or (_is_noticeable(alarm) and not _is_within_tail(alarm))
 
 
 @rule
-def is_steady_growth(suspicion: Suspicion) -> bool:
+def is_steady_growth(alarm: Alarm) -> bool:
     """Return whether a slowdown merely continues a rise that lasts through its baseline."""
-    baseline = suspicion.baseline
+    baseline = alarm.baseline
     if len(baseline) < _GROWTH_PARTS:
         return False
     parts = np.array_split(baseline, _GROWTH_PARTS)
@@ -93,7 +91,7 @@ def is_steady_growth(suspicion: Suspicion) -> bool:
     tail_s = quantile(parts[-1]["time_s"], parts[-1]["weight"], 0.9)
     return bool(
         ratios.min() >= _MIN_GROWTH_RATIO
-        and _median(suspicion.abnormal, "time_s") < _JUMP_RATIO * ratios[-1] * tail_s
+        and _median(alarm.abnormal, "time_s") < _JUMP_RATIO * ratios[-1] * tail_s
     )
 
 
@@ -102,8 +100,8 @@ def _median(cells: Array, name: str) -> float:
 
 
 @requirement
-def _persists(suspicion: Suspicion) -> bool:
-    cells, step_s = suspicion.abnormal, suspicion.step_s
+def _persists(alarm: Alarm) -> bool:
+    cells, step_s = alarm.abnormal, alarm.step_s
     if step_s == STEP_S:
         starts_s = np.floor(cells["start_s"])
         ends_s = np.floor(last_starts_s(cells) + cells["time_s"]) + 1
@@ -115,11 +113,9 @@ def _persists(suspicion: Suspicion) -> bool:
     _, steps = np.unique(cells["start_s"] // step_s, return_inverse=True)
     weights = np.bincount(steps, cells["weight"])
     # After a pause in the traffic, finer steps have no baseline and cannot see an outage.
-    pause_s = suspicion.window["start_s"][0] - last_starts_s(suspicion.baseline).max()
-    is_total = (
-        weights.sum() >= thresholds.CERTAIN_SHARE * suspicion.window["weight"].sum()
-    )
-    if suspicion.track.effect is Effect.FAILING and is_total and pause_s > step_s:
+    pause_s = alarm.window["start_s"][0] - last_starts_s(alarm.baseline).max()
+    is_total = weights.sum() >= thresholds.CERTAIN_SHARE * alarm.window["weight"].sum()
+    if alarm.track.effect is Effect.FAILING and is_total and pause_s > step_s:
         return bool(
             last_starts_s(cells).max() - cells["start_s"][0] >= thresholds.QUIET_S
         )
@@ -127,23 +123,23 @@ def _persists(suspicion: Suspicion) -> bool:
     return len(weights) >= thresholds.MIN_LASTING_STEPS and bool(is_spread)
 
 
-def _lengths_s(suspicion: Suspicion) -> tuple[float, float]:
+def _lengths_s(alarm: Alarm) -> tuple[float, float]:
     """Return the durations of the window and of its baseline."""
-    window, baseline = suspicion.window, suspicion.baseline
-    first_s = window["start_s"][0] // suspicion.step_s * suspicion.step_s
+    window, baseline = alarm.window, alarm.baseline
+    first_s = window["start_s"][0] // alarm.step_s * alarm.step_s
     last_s = last_starts_s(window).max()
     return max(last_s - first_s, 1), max(first_s - baseline["start_s"].min(), 1)
 
 
 @requirement
-def _is_new_record(suspicion: Suspicion) -> bool:
+def _is_new_record(alarm: Alarm) -> bool:
     """Return whether error log records are far more frequent per second than in the baseline.
 
     Records per request would mislead, because sampling removes requests but not their log records.
     """
-    baseline, lengths_s = suspicion.baseline, _lengths_s(suspicion)
+    baseline, lengths_s = alarm.baseline, _lengths_s(alarm)
     counts = (
-        suspicion.abnormal["count"].sum(),
+        alarm.abnormal["count"].sum(),
         baseline["count"][baseline["level"] > 0].sum(),
     )
     rate, usual = np.divide(counts, lengths_s)
@@ -154,15 +150,15 @@ def _is_new_record(suspicion: Suspicion) -> bool:
     )
 
 
-def _is_lockout(suspicion: Suspicion) -> bool:
+def _is_lockout(alarm: Alarm) -> bool:
     """Return whether operations that rarely denied access now keep denying it.
 
     One client among many hardly lowers the rate of successes. A login form and the paths
     that a scanner tries do not qualify, because they often deny access or are new.
     """
-    cells, baseline = suspicion.abnormal, suspicion.baseline
+    cells, baseline = alarm.abnormal, alarm.baseline
     cells = cells[cells["calls_level"] == DENIED]
-    if suspicion.track.is_pooled:
+    if alarm.track.is_pooled:
         working = baseline["series"][baseline["level"] == 0]
         cells = cells[np.isin(cells["series"], working)]
     usual = baseline["weight"][baseline["calls_level"] == DENIED].sum()
@@ -175,14 +171,14 @@ def _is_lockout(suspicion: Suspicion) -> bool:
 
 
 @requirement
-def _displaces_successes(suspicion: Suspicion, series: int | None = None) -> bool:
+def _displaces_successes(alarm: Alarm, series: int | None = None) -> bool:
     """Return whether the rate of successful requests fell as that of abnormal ones rose.
 
     A crawler's 404 responses, for example, come on top of the usual successes. With `series`, only
     the successes of that operation count.
     """
-    window, baseline = suspicion.window, suspicion.baseline
-    lengths_s = _lengths_s(suspicion)
+    window, baseline = alarm.window, alarm.baseline
+    lengths_s = _lengths_s(alarm)
 
     def successes(cells: Array) -> Array:
         flags = Flag.REQUEST_FAILED | Flag.REQUEST_REJECTED
@@ -196,7 +192,7 @@ def _displaces_successes(suspicion: Suspicion, series: int | None = None) -> boo
         now["weight"].sum() / lengths_s[0],
         before["weight"].sum() / lengths_s[1],
     )
-    abnormal_rate = suspicion.abnormal["weight"].sum() / lengths_s[0]
+    abnormal_rate = alarm.abnormal["weight"].sum() / lengths_s[0]
     usual_abnormal = baseline["weight"][baseline["level"] > 0].sum() / lengths_s[1]
     # Clients that retry add more rejections than there were successes.
     expected_drop = abnormal_rate - usual_abnormal
@@ -214,12 +210,12 @@ def _displaces_successes(suspicion: Suspicion, series: int | None = None) -> boo
 
 
 @requirement
-def _is_noticeable(suspicion: Suspicion) -> bool:
-    slow, usual = suspicion.abnormal, suspicion.baseline
+def _is_noticeable(alarm: Alarm) -> bool:
+    slow, usual = alarm.abnormal, alarm.baseline
     now_s, usual_s = (_median(each, "request_time_s") for each in (slow, usual))
     if now_s < usual_s * thresholds.MIN_REQUEST_SLOWDOWN:
         return False
-    if suspicion.track.effect is Effect.MORE_CALLS:
+    if alarm.track.effect is Effect.MORE_CALLS:
         return True
     added_s = _median(slow, "time_s") - _median(usual, "time_s")
     # Nobody waits for background work, so only a stall of it matters.
@@ -229,7 +225,7 @@ def _is_noticeable(suspicion: Suspicion) -> bool:
     lost_ratio = added_s * slow["weight"].sum() / length_s
     # Caches and compilers warm up after an incident, and a whole request sums up many
     # small delays. Both matter only if a user notices them.
-    if suspicion.is_aftermath or suspicion.track.series.signal is Signal.REQUEST:
+    if alarm.is_aftermath or alarm.track.series.signal is Signal.REQUEST:
         lost_ratio = 0
     return bool(
         added_s >= thresholds.MIN_CALL_DELAY_S * _median(usual, "calls")
@@ -241,21 +237,19 @@ def _is_noticeable(suspicion: Suspicion) -> bool:
 
 
 @rule
-def _is_within_tail(suspicion: Suspicion) -> bool:
+def _is_within_tail(alarm: Alarm) -> bool:
     """Return whether slow requests fit the usual long tail of an operation, such as an LLM call."""
-    slow, usual = suspicion.abnormal, suspicion.baseline
+    slow, usual = alarm.abnormal, alarm.baseline
     times_s, weights = usual["time_s"], usual["weight"]
     median_s, high_s = quantile(times_s, weights), quantile(times_s, weights, 0.9)
     is_heavy = high_s >= max(1, thresholds.HEAVY_TAIL_RATIO * median_s)
-    if suspicion.track.effect is not Effect.SLOW or not (
+    if alarm.track.effect is not Effect.SLOW or not (
         is_heavy or has_flag(usual, Flag.IS_MODEL).any()
     ):
         return False
-    if _is_concentrated(usual, high_s / 2, suspicion.step_s):
+    if _is_concentrated(usual, high_s / 2, alarm.step_s):
         return False
-    is_certain = (
-        suspicion.evidence >= thresholds.HEAVY_TAIL_RATIO * thresholds.MIN_EVIDENCE
-    )
+    is_certain = alarm.evidence >= thresholds.HEAVY_TAIL_RATIO * thresholds.MIN_EVIDENCE
     return not is_certain or _median(slow, "time_s") < 2 * high_s
 
 

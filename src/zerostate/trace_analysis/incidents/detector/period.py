@@ -12,7 +12,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import LOOKBACK_STEPS
 
 
 @dataclass(frozen=True, kw_only=True)
-class Period:
+class StepBatch:
     """The steps of one resolution from `since_s`, a step's start, until `until_s`.
 
     Attributes:

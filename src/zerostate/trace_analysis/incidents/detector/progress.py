@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.materiality import Suspicion
-from zerostate.trace_analysis.incidents.detector.period import Period
+from zerostate.trace_analysis.incidents.detector.materiality import Alarm
+from zerostate.trace_analysis.incidents.detector.period import StepBatch
 from zerostate.trace_analysis.incidents.detector.records import (
     IGNORED,
     Change,
@@ -66,12 +66,12 @@ def ended(
     change: Change,
     resumed_s: float,
     proven_s: float,
-    period: Period,
+    batch: StepBatch,
     adopted_s: float = math.inf,
 ) -> Change:
     """Close a change of missing requests if, by the period's end, it recovered or became normal."""
-    known_s = min(proven_s, adopted_s, acceptance_s(change, period.accepted))
-    if known_s >= period.until_s:
+    known_s = min(proven_s, adopted_s, acceptance_s(change, batch.accepted))
+    if known_s >= batch.until_s:
         return change
     at_s = max(change.progress.at_s, (known_s // change.step_s + 1) * change.step_s)
     status = Status.RECOVERED if known_s == proven_s else Status.ADOPTED
@@ -80,13 +80,13 @@ def ended(
 
 
 def open_change(
-    suspicion: Suspicion,
+    alarm: Alarm,
     limits: tuple[int, dict[int, int]],
     series: Sequence[Series],
     earliest_s: float,
 ) -> Change:
     """Return the change that an alarm reveals. It starts after `earliest_s`."""
-    track, step_s, _, window, abnormal, baseline, _ = suspicion
+    track, step_s, _, window, abnormal, baseline, _ = alarm
     level, exceptions = limits
     cells = concatenate([baseline, window])
     is_window = np.arange(len(cells)) >= len(baseline)
@@ -95,8 +95,7 @@ def open_change(
     )
     is_abnormal, is_known = abnormal_of(cells, level, exceptions)
     unit = (
-        cells["weight"][is_abnormal & is_window].sum()
-        / suspicion.abnormal["count"].sum()
+        cells["weight"][is_abnormal & is_window].sum() / alarm.abnormal["count"].sum()
     )
 
     def locate(
@@ -206,32 +205,32 @@ def _with_hits(progress: Progress, hits: Array) -> Progress:
     )
 
 
-def _closing(change: Change, period: Period) -> tuple[float, Status]:
+def _closing(change: Change, batch: StepBatch) -> tuple[float, Status]:
     """Return the time and status with which an outside event ends a change, or an infinite time.
 
     Either an operator accepts the change as normal, or a new address replaces the failing one.
     """
-    accepted_s, step_s = acceptance_s(change, period.accepted), change.step_s
+    accepted_s, step_s = acceptance_s(change, batch.accepted), change.step_s
     if accepted_s < math.inf:
         accepted_s = max(change.progress.at_s, (accepted_s // step_s + 1) * step_s)
-    if (replaced_s := replacement_s(change, period)) < accepted_s:
+    if (replaced_s := replacement_s(change, batch)) < accepted_s:
         return replaced_s, Status.RECOVERED
     return accepted_s, Status.ADOPTED
 
 
-def follow(change: Change, cells: Array, period: Period) -> list[Change]:
+def follow(change: Change, cells: Array, batch: StepBatch) -> list[Change]:
     """Update an open change with new observations, and close it if they show a recovery.
 
     If rare failures become frequent, the change ends, and is returned with its successor.
     """
     step_s, progress, (track, effect, *_) = change.step_s, change.progress, change.track
-    closing_s, closing_status = _closing(change, period)
+    closing_s, closing_status = _closing(change, batch)
     is_slowdown = (
         effect in (Effect.SLOW, Effect.MORE_CALLS) and track.signal is not Signal.QUEUE
     )
     adopted_s = change.start_s + thresholds.ADOPTION_S if is_slowdown else math.inf
     cells = cells[(cells["start_s"] >= progress.at_s) & (cells["start_s"] < closing_s)]
-    series = period.summary.series
+    series = batch.summary.series
     codes = {each: code for code, each in enumerate(series)} if change.limits else {}
     limits = {codes[each]: limit for each, limit in change.limits if each in codes}
     is_abnormal, is_known = abnormal_of(cells, change.level, limits)
@@ -281,7 +280,7 @@ def follow(change: Change, cells: Array, period: Period) -> list[Change]:
         later.append(progress)
         if status is not Status.ONGOING:
             return [change.continued(later)]
-    if closing_s <= period.until_s:
+    if closing_s <= batch.until_s:
         later.append(progress._replace(at_s=closing_s, status=closing_status))
     return [change.continued(later) if later else change]
 

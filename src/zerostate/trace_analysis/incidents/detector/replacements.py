@@ -10,7 +10,7 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.period import Period
+from zerostate.trace_analysis.incidents.detector.period import StepBatch
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
@@ -39,7 +39,7 @@ def with_traced_calls(change: Change, cells: Array, summary: Summary) -> Change:
     return replace(change, traced_calls=tuple(traced))
 
 
-def replacement_s(change: Change, period: Period) -> float:
+def replacement_s(change: Change, batch: StepBatch) -> float:
     """Return when a failing address was evidently replaced by another one, or infinity.
 
     The callers must have stopped using the failed address, and one of the operations that
@@ -47,13 +47,13 @@ def replacement_s(change: Change, period: Period) -> float:
     """
     if not change.traced_calls:
         return math.inf
-    step_s, series = change.step_s, period.summary.series
-    attempts, responses = _attempts_and_responses(change, period.summary)
+    step_s, series = change.step_s, batch.summary.series
+    attempts, responses = _attempts_and_responses(change, batch.summary)
     is_own = np.array([_is_redirected(each, change) for each in series], bool)
     own_s = responses["start_s"][is_own[responses["series"]]]
     ends_s = np.unique(responses["start_s"] // step_s + 1) * step_s
-    first_s = max(period.since_s, change.progress.at_s)
-    for end_s in ends_s[(ends_s > first_s) & (ends_s <= period.until_s)].tolist():
+    first_s = max(batch.since_s, change.progress.at_s)
+    for end_s in ends_s[(ends_s > first_s) & (ends_s <= batch.until_s)].tolist():
         # Earlier steps are not in every period, and so must not affect the result.
         abandoned_s = last_starts_s(attempts[attempts["start_s"] < end_s]).max(
             initial=end_s - BASELINE_STEPS * step_s

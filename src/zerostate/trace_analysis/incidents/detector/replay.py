@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeAlias, final
 
 from zerostate.trace_analysis.incidents.detector.detection import advance
-from zerostate.trace_analysis.incidents.detector.period import Period
+from zerostate.trace_analysis.incidents.detector.period import StepBatch
 from zerostate.trace_analysis.incidents.detector.records import (
     CHECKPOINT_STEPS,
     Change,
@@ -148,7 +148,7 @@ class Replay:
                 # As much again is restored, so that a long replay starts over only a few times.
                 self._archive.require(step_s, end_s, 2 * end_s - stale[0][0])
                 return None
-            period = Period(
+            batch = StepBatch(
                 step_s=step_s,
                 since_s=since_s,
                 until_s=end_s,
@@ -160,7 +160,7 @@ class Replay:
                 ),
                 problems=self._problems,
             )
-            new, since_s = advance(new, period), int(end_s)
+            new, since_s = advance(new, batch), int(end_s)
             if end_s >= until_s:
                 break
             if end_s >= _stale_until_s(stale, end_s, lookback_s):

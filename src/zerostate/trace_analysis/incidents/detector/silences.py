@@ -16,7 +16,7 @@ from zerostate.trace_analysis.incidents.detector.gaps import (
     resumption,
     steady_gap,
 )
-from zerostate.trace_analysis.incidents.detector.period import Period
+from zerostate.trace_analysis.incidents.detector.period import StepBatch
 from zerostate.trace_analysis.incidents.detector.progress import ended
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress
 from zerostate.trace_analysis.incidents.detector.traffic import silence_track
@@ -27,14 +27,14 @@ from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 
 
-def advance(changes: Sequence[Change], period: Period) -> list[Change]:
+def advance(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
     """Return the changes, after closing the silences that end in a period and adding new ones."""
     result = [each for each in changes if not _is_silence(each)]
-    own, finer = _by_track(changes), _by_track(period.finer)
-    for track in dict.fromkeys([*own, *period.traffic.watched()]):
+    own, finer = _by_track(changes), _by_track(batch.finer)
+    for track in dict.fromkeys([*own, *batch.traffic.watched()]):
         found = own.get(track, [])
-        with period.problems.isolate("the detection of missing requests"):
-            found = _scan(track, found, finer.get(track, []), period)
+        with batch.problems.isolate("the detection of missing requests"):
+            found = _scan(track, found, finer.get(track, []), batch)
         result += found
     return result
 
@@ -49,28 +49,28 @@ def _by_track(changes: Sequence[Change]) -> dict[Track, list[Change]]:
 
 
 def _scan(
-    track: Track, changes: Sequence[Change], finer: Sequence[Change], period: Period
+    track: Track, changes: Sequence[Change], finer: Sequence[Change], batch: StepBatch
 ) -> list[Change]:
-    cells = period.traffic.requests(track)
+    cells = batch.traffic.requests(track)
 
     def followed(change: Change) -> Change:
         if not change.is_open:
             return change
         later = cells[cells["start_s"] > change.start_s + 1]
-        return ended(change, *resumption(change, later), period)
+        return ended(change, *resumption(change, later), batch)
 
     found = list(map(followed, changes))
-    for at, last_s, next_s, is_suspect in _long_gaps(track, cells, period):
+    for at, last_s, next_s, is_suspect in _long_gaps(track, cells, batch):
         earlier = [each for each in (*finer, *found) if each.start_s <= last_s + 1]
         # The quick test cannot tell the track's usual gaps from its earlier silences.
         if not (is_suspect or earlier) or any(
             each.is_open or last_s < each.progress.end_s - 1 for each in earlier
         ):
             continue
-        gap = _unusual_gap(track, cells[: at + 1], earlier, period.step_s)
-        if gap and not _is_renamed_by_upgrade(track, gap, period):
-            change = _change(track, gap, period.step_s)
-            if period.since_s <= change.alarm_s and last_s + gap.wait_s < next_s:
+        gap = _unusual_gap(track, cells[: at + 1], earlier, batch.step_s)
+        if gap and not _is_renamed_by_upgrade(track, gap, batch):
+            change = _change(track, gap, batch.step_s)
+            if batch.since_s <= change.alarm_s and last_s + gap.wait_s < next_s:
                 found.append(followed(change))
     return found
 
@@ -83,7 +83,7 @@ def _unusual_gap(
     return judge(requests, earlier, step_s)
 
 
-def _is_renamed_by_upgrade(track: Track, gap: Gap, period: Period) -> bool:
+def _is_renamed_by_upgrade(track: Track, gap: Gap, batch: StepBatch) -> bool:
     """Return whether an operation only seems to stop because a ZeroState upgrade renamed it.
 
     Its last request is then in another version's summaries, and a new operation appears right
@@ -91,10 +91,10 @@ def _is_renamed_by_upgrade(track: Track, gap: Gap, period: Period) -> bool:
 
     An upgrade may split an operation, so no single successor need have its rate.
     """
-    is_obsolete = int(gap.last_s // period.step_s) in period.obsolete_steps
+    is_obsolete = int(gap.last_s // batch.step_s) in batch.obsolete_steps
     if not (track.series.operation and is_obsolete):
         return False
-    cells = period.traffic.requests(silence_track(track.series))
+    cells = batch.traffic.requests(silence_track(track.series))
     starts_s, codes = cells["start_s"], cells["series"]
     before = codes[(starts_s >= gap.first_s) & (starts_s <= gap.last_s)]
     during = codes[(starts_s > gap.last_s) & (starts_s < gap.last_s + gap.wait_s)]
@@ -102,7 +102,7 @@ def _is_renamed_by_upgrade(track: Track, gap: Gap, period: Period) -> bool:
 
 
 def _long_gaps(
-    track: Track, cells: Array, period: Period
+    track: Track, cells: Array, batch: StepBatch
 ) -> Iterator[tuple[int, float, float, bool]]:
     """Yield each long gap in requests: the preceding cell's index, the start, the end and a flag.
 
@@ -111,13 +111,13 @@ def _long_gaps(
     if not len(cells):
         return
     lasts_s = np.maximum.accumulate(last_starts_s(cells))
-    nexts_s = np.append(cells["start_s"][1:], period.until_s)
+    nexts_s = np.append(cells["start_s"][1:], batch.until_s)
     gaps_s = nexts_s - lasts_s
-    is_long = gaps_s >= max(thresholds.MIN_GAP_S, 2 * period.step_s)
-    if not (is_long := is_long & (nexts_s >= period.since_s)).any():
+    is_long = gaps_s >= max(thresholds.MIN_GAP_S, 2 * batch.step_s)
+    if not (is_long := is_long & (nexts_s >= batch.since_s)).any():
         return
     may_be_unusual = may_be_missed_run if track.series.operation else may_be_silence
-    is_suspect = may_be_unusual(cells, gaps_s, period.step_s)
+    is_suspect = may_be_unusual(cells, gaps_s, batch.step_s)
     for at in np.flatnonzero(is_long).tolist():
         yield at, float(lasts_s[at]), float(nexts_s[at]), bool(is_suspect[at])
 

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.period import Period
+from zerostate.trace_analysis.incidents.detector.period import StepBatch
 from zerostate.trace_analysis.incidents.detector.progress import ended
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress
 from zerostate.trace_analysis.incidents.detector.traffic import totals
@@ -55,33 +55,33 @@ class _Blocks(NamedTuple):
     silent_s: Array
 
 
-def advance(changes: Sequence[Change], period: Period) -> list[Change]:
+def advance(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
     """Return the changes, after closing the traffic drops that end in a period and adding new ones."""
-    if period.step_s != _STEP_S:
+    if batch.step_s != _STEP_S:
         return list(changes)
     result = [each for each in changes if each.track.symptom != _NAME]
     losses = [each for each in changes if each.track.symptom == _NAME]
-    silences = [e for e in (*period.finer, *result) if e.track.effect is Effect.SILENT]
-    services = (e for e in period.traffic.watched() if not e.series.operation)
+    silences = [e for e in (*batch.finer, *result) if e.track.effect is Effect.SILENT]
+    services = (e for e in batch.traffic.watched() if not e.series.operation)
     tracks = [each._replace(symptom=_NAME) for each in services]
     for track in dict.fromkeys([*(each.track for each in losses), *tracks]):
         own = sorted((e for e in losses if e.track == track), key=lambda e: e.start_s)
         gaps = [each for each in silences if each.track.series == track.series]
-        with period.problems.isolate("the detection of lost traffic"):
-            own = _scan(track, own, gaps, period)
+        with batch.problems.isolate("the detection of lost traffic"):
+            own = _scan(track, own, gaps, batch)
         result += own
     return result
 
 
 def _scan(
-    track: Track, losses: Sequence[Change], silences: Sequence[Change], period: Period
+    track: Track, losses: Sequence[Change], silences: Sequence[Change], batch: StepBatch
 ) -> list[Change]:
-    cells = period.traffic.requests(track)
+    cells = batch.traffic.requests(track)
     cells = cells[~has_flag(cells, Flag.IS_JOB | Flag.IS_ORPHAN)]
-    first, end = -(-period.first_s // _BLOCK_S), int(period.until_s // _BLOCK_S)
+    first, end = -(-batch.first_s // _BLOCK_S), int(batch.until_s // _BLOCK_S)
     edges_s = np.arange(first, end + 1) * _BLOCK_S
     weights = totals(cells, edges_s)
-    found = [_followed(each, weights, edges_s, period) for each in losses]
+    found = [_followed(each, weights, edges_s, batch) for each in losses]
     if len(weights) <= _LOW_BLOCKS + _BASELINE_BLOCKS[1]:
         return found
     silent_s = np.zeros(len(weights))
@@ -93,11 +93,11 @@ def _scan(
     # The block before the low ones may have the start of the loss.
     is_drop = (lows[2:] > 0) & (lows[2:] < _REMAINING_SHARE * weights[: len(lows) - 2])
     for at in (np.flatnonzero(is_drop) + 2).tolist():
-        is_new = edges_s[at + _LOW_BLOCKS] > period.since_s
+        is_new = edges_s[at + _LOW_BLOCKS] > batch.since_s
         is_free = not found or found[-1].closed_s <= edges_s[at]
         loss = _loss(track, cells, blocks, at, found) if is_new and is_free else None
-        if loss and not _is_called(track, edges_s[at], period):
-            found.append(_followed(loss, weights, edges_s, period))
+        if loss and not _is_called(track, edges_s[at], batch):
+            found.append(_followed(loss, weights, edges_s, batch))
     return found
 
 
@@ -163,9 +163,9 @@ def _loss(
 
 
 @rule
-def _is_called(track: Track, before_s: float, period: Period) -> bool:
+def _is_called(track: Track, before_s: float, batch: StepBatch) -> bool:
     """Return whether other services sent most of a service's requests before a time."""
-    traffic, (environment, service) = period.traffic, track.series[:2]
+    traffic, (environment, service) = batch.traffic, track.series[:2]
     calls = traffic.of(
         code
         for code, each in enumerate(traffic.series)
@@ -179,7 +179,7 @@ def _is_called(track: Track, before_s: float, period: Period) -> bool:
     return bool(2 * called > served)
 
 
-def _followed(loss: Change, weights: Array, edges_s: Array, period: Period) -> Change:
+def _followed(loss: Change, weights: Array, edges_s: Array, batch: StepBatch) -> Change:
     if not loss.is_open:
         return loss
     is_back = weights >= _RESUMED_SHARE * _BLOCK_S / loss.usual_gap_s
@@ -188,4 +188,4 @@ def _followed(loss: Change, weights: Array, edges_s: Array, period: Period) -> C
     resumed_s = float(starts_s[0]) if len(starts_s) else math.inf
     proven_s = resumed_s + 2 * _BLOCK_S - 1
     adopted_s = loss.start_s + thresholds.ADOPTION_S
-    return ended(loss, resumed_s, proven_s, period, adopted_s)
+    return ended(loss, resumed_s, proven_s, batch, adopted_s)

@@ -23,8 +23,8 @@ from zerostate.trace_analysis.incidents.episodes.task_examples import (
 from zerostate.trace_analysis.incidents.grouping.affected import (
     Affected,
     Fault,
-    Impact,
     ImpactCounter,
+    OperationImpact,
     path_to_entry,
 )
 from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
@@ -111,7 +111,7 @@ class Episode:
         origins: The processes that served the affected requests.
         failed_share: The share of its service's requests that failed lately.
         delay_s: The time that it lately added to the average request of its service.
-        excuse: The rule by which it is no incident, if any.
+        hold_rule: The rule by which it is no incident, if any.
         is_minor: Whether it harms no request noticeably.
         is_period: False if release 0.5.0 or an earlier one made it, by merging changes.
         served: All user requests of its entry services during it, or 0.
@@ -138,7 +138,7 @@ class Episode:
     error: str = ""
     time_s: float = 0
     failing_s: float = 0
-    operations: tuple[Impact, ...] = ()
+    operations: tuple[OperationImpact, ...] = ()
     requests: float = 0
     failed_requests: float = 0
     abnormal: tuple[float, float] = (0, 0)
@@ -148,7 +148,7 @@ class Episode:
     origins: tuple[Origin, ...] = ()
     failed_share: float = 0
     delay_s: float = 0
-    excuse: str = ""
+    hold_rule: str = ""
     is_minor: bool = False
     is_period: bool = True
     served: float = 0
@@ -182,7 +182,7 @@ def explain_symptoms(
         for group, each in zip(groups, explanations, strict=True)
     ]
     harmful = [
-        each for each, group in zip(faults, groups, strict=True) if not group.excuse
+        each for each, group in zip(faults, groups, strict=True) if not group.hold_rule
     ]
     counter = ImpactCounter(timeline, harmful)
     pairs = []
@@ -202,17 +202,17 @@ def explain_symptoms(
         pairs.append(
             (
                 episode,
-                None if group.excuse else _case(timeline, group, meters, affected),
+                None if group.hold_rule else _case(timeline, group, meters, affected),
             )
         )
     return pairs
 
 
 def _case(timeline: Timeline, group: Group, meters: Meters, affected: Affected) -> Case:
-    blame, own = group.main, group.symptoms
+    suspect, own = group.main, group.symptoms
     return Case(
         timeline=timeline,
-        blame=blame,
+        suspect=suspect,
         symptoms=own,
         periods=periods_of(own),
         meters=meters,
@@ -275,7 +275,7 @@ def _episode(
     )
     shown = illustrating_symptom(timeline, fault)
     return Episode(
-        excuse=group.excuse,
+        hold_rule=group.hold_rule,
         is_minor=all(each.is_minor for each in own),
         failed_share=per_request(timeline, main, timed, is_failure=True),
         delay_s=per_request(timeline, main, timed, is_failure=False),
@@ -385,7 +385,7 @@ def kind_of(timeline: Timeline, name: str, series: Series) -> str:
 
 def _shared_kind(group: Group) -> str:
     """Return ``host`` or ``zone`` if that is a group's cause."""
-    places = (each for each in group.blames if each.value == each.server)
+    places = (each for each in group.suspects if each.value == each.server)
     return next((str(each.mechanism) for each in places), "")
 
 

@@ -24,7 +24,7 @@ from zerostate.trace_analysis.incidents.measure.tracks import (
     Track,
 )
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.search.blame import Blame, periods_of
+from zerostate.trace_analysis.incidents.search.blame import SuspectedCause, periods_of
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
@@ -32,7 +32,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 )
 
 
-def outline(
+def episode_without_spans(
     change: Change, example: Example | None = None, *, is_failed: bool = False
 ) -> Episode:
     """Describe a change by its track alone. `is_failed` means that its explanation failed."""
@@ -147,13 +147,13 @@ def hanging_episode(
 ) -> tuple[Episode, Case | None]:
     """Describe hanging requests, given the result of `unfinished`."""
     if not found:
-        return outline(change), None
-    blame = Blame(found[0], found[0].series.service)
+        return episode_without_spans(change), None
+    suspect = SuspectedCause(found[0], found[0].series.service)
     case = Case(
         timeline=timeline,
-        blame=blame,
+        suspect=suspect,
         symptoms=found,
         periods=periods_of(found),
         meters=meters,
     )
-    return outline(change, Example.of(found[0].rows[:1])), case
+    return episode_without_spans(change, Example.of(found[0].rows[:1])), case

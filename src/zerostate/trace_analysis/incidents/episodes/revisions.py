@@ -109,7 +109,7 @@ def _is_part_of_release(episode: Episode, release: Episode) -> bool:
 
 
 def _is_release(episode: Episode) -> bool:
-    return episode.mechanism is Mechanism.DEPLOYMENT and not episode.excuse
+    return episode.mechanism is Mechanism.DEPLOYMENT and not episode.hold_rule
 
 
 def _other_reasons(episode: Episode, other: Episode) -> list[Reason]:

@@ -35,7 +35,7 @@ _BACKGROUND_FAILURE_RATIO: Final = 0.2
 """Fewer failures among slow requests are ascribed to the incident only if they are new."""
 
 
-class Impact(NamedTuple):
+class OperationImpact(NamedTuple):
     """The requests of an operation that an incident affected, by sampling weight.
 
     With `is_entry`, these are requests of users. Otherwise each retry counts.
@@ -82,7 +82,7 @@ class Affected(NamedTuple):
         failed_traces: The ``trace_low`` of the failed ones.
     """
 
-    operations: list[Impact]
+    operations: list[OperationImpact]
     requests: float
     failed: float
     served: float
@@ -319,7 +319,7 @@ class ImpactCounter:
 
     def _operations(
         self, is_user: Array, is_affected: Array, has_failed: Array, is_during: Array
-    ) -> list[Impact]:
+    ) -> list[OperationImpact]:
         examples, groups = combine(self._rows["series"], is_user)
         affected, failed, total = (
             np.bincount(groups, self._rows["weight"] * each)
@@ -339,7 +339,7 @@ class ImpactCounter:
             traces = self._rows["trace_low"][own]
             times_s = self._rows["request_time_s"][own[~has_failed[own]]]
             operations.append(
-                Impact(
+                OperationImpact(
                     series.service,
                     series.operation,
                     is_entry,

@@ -11,7 +11,11 @@ from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, makes_mo
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.search.blame import PLACES, Blame, Mechanism
+from zerostate.trace_analysis.incidents.search.blame import (
+    PLACES,
+    Mechanism,
+    SuspectedCause,
+)
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     MIN_BASELINE,
@@ -33,17 +37,17 @@ class Group:
     consequences.
     """
 
-    blames: list[Blame]
+    suspects: list[SuspectedCause]
     periods: set[int]
     explained: list["Group"] = field(default_factory=list)
-    excuse: str = ""
+    hold_rule: str = ""
 
     def __post_init__(self) -> None:
-        self.blames.sort(key=lambda each: (each.symptom.start_s, each.symptom.code))
+        self.suspects.sort(key=lambda each: (each.symptom.start_s, each.symptom.code))
 
     @property
     def server(self) -> str:
-        return self.blames[0].server
+        return self.suspects[0].server
 
     @property
     def name(self) -> str:
@@ -60,11 +64,11 @@ class Group:
 
     @property
     def symptoms(self) -> list[Symptom]:
-        return [each.symptom for each in self.blames]
+        return [each.symptom for each in self.suspects]
 
     @property
     def start_s(self) -> float:
-        return self.blames[0].symptom.start_s
+        return self.suspects[0].symptom.start_s
 
     @property
     def end_s(self) -> float:
@@ -75,14 +79,14 @@ class Group:
         return Loss(self.symptoms)
 
     @cached_property
-    def main(self) -> Blame:
+    def main(self) -> SuspectedCause:
         """The symptom that represents the group, with its cause.
 
         It is that of the worst affected route, on the subsystem with the most lost time or
         failures.
         """
         pools = defaultdict(list)
-        for each in self.blames:
+        for each in self.suspects:
             series = each.symptom.series
             is_proven = each.proof is not None and each.mechanism in _TRIGGERS
             rank = (
@@ -107,7 +111,7 @@ class Group:
         blamed = next(e for e in pools[key] if e.symptom.baseline is main.baseline)
         if blamed.mechanism is Mechanism.STALLED_CALLER:
             # The requests of another part may suffice to show which instance is slow.
-            places = (e for e in self.blames if e.mechanism in PLACES and e.proof)
+            places = (e for e in self.suspects if e.mechanism in PLACES and e.proof)
             blamed = next(places, blamed)
         # A route may be affected only some requests after the others.
         before = main.baseline[main.baseline["request_start_s"] < self.start_s]
@@ -134,7 +138,7 @@ class Group:
         )
 
     def has(self, mechanism: Mechanism) -> bool:
-        return any(each.mechanism is mechanism for each in self.blames)
+        return any(each.mechanism is mechanism for each in self.suspects)
 
     def with_explained(self) -> list["Group"]:
         return [self, *(g for each in self.explained for g in each.with_explained())]

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from zerostate.trace_analysis.incidents.grouping.consequences import attach_consequences
 from zerostate.trace_analysis.incidents.grouping.group import Group
-from zerostate.trace_analysis.incidents.grouping.harmless import excuse_of
+from zerostate.trace_analysis.incidents.grouping.harmless import hold_rule_of
 from zerostate.trace_analysis.incidents.grouping.periods import (
     cut_into_periods,
 )
@@ -23,7 +23,7 @@ from zerostate.trace_analysis.incidents.measure.saturation import Meters
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES
-from zerostate.trace_analysis.incidents.search.blame import Blame, Mechanism
+from zerostate.trace_analysis.incidents.search.blame import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.search.cover import search
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -47,51 +47,55 @@ def groups_of(
         for number, period in enumerate(cut_into_periods(timeline, ordered))
         for loss in losses_of(timeline, period)
     }
-    blames = search(timeline, list(periods), meters)
-    groups = attach_consequences(timeline, _by_cause(timeline, blames, periods))
+    suspects = search(timeline, list(periods), meters)
+    groups = attach_consequences(timeline, _by_cause(timeline, suspects, periods))
     parts = [[e for m in g.with_explained() for e in m.symptoms] for g in groups]
     for group, own in zip(groups, parts, strict=True):
-        group.excuse = excuse_of(timeline, own, parts)
+        group.hold_rule = hold_rule_of(timeline, own, parts)
     return sorted(groups, key=lambda group: (group.start_s, group.server))
 
 
-def _group_of(loss: Loss, blame: Blame, period: int) -> Group:
+def _group_of(loss: Loss, suspect: SuspectedCause, period: int) -> Group:
     symptoms = loss.symptoms
-    if _is_fluctuation(loss, blame):
+    if _is_fluctuation(loss, suspect):
         symptoms = [replace(each, is_minor=True) for each in symptoms]
-    return Group([_of_symptom(blame, each) for each in symptoms], {period})
+    return Group([_of_symptom(suspect, each) for each in symptoms], {period})
 
 
 @rule
-def _is_fluctuation(loss: Loss, blame: Blame) -> bool:
+def _is_fluctuation(loss: Loss, suspect: SuspectedCause) -> bool:
     """Return whether everything in a service was moderately slower, as on any busy host."""
     usual_s = median(loss.main.baseline["request_time_s"])
-    is_general = blame.mechanism in (Mechanism.STALLED_CALLER, Mechanism.SATURATION)
+    is_general = suspect.mechanism in (Mechanism.STALLED_CALLER, Mechanism.SATURATION)
     return is_general and loss.delay_s < min(
         STALL_S, max(MIN_HARM_S, MINOR_RATIO * usual_s)
     )
 
 
-def _of_symptom(blame: Blame, symptom: Symptom) -> Blame:
+def _of_symptom(suspect: SuspectedCause, symptom: Symptom) -> SuspectedCause:
     """Return a copy of a blame for another symptom with the same cause.
 
     Evidence of cache misses is dropped, because it was counted for one operation only.
     """
     is_other = (
-        blame.mechanism is Mechanism.CACHE_MISSES and blame.symptom is not symptom
+        suspect.mechanism is Mechanism.CACHE_MISSES and suspect.symptom is not symptom
     )
-    return blame._replace(symptom=symptom, proof=None if is_other else blame.proof)
+    return suspect._replace(symptom=symptom, proof=None if is_other else suspect.proof)
 
 
 def _by_cause(
-    timeline: Timeline, blames: Mapping[Loss, Blame], periods: Mapping[Loss, int]
+    timeline: Timeline,
+    suspects: Mapping[Loss, SuspectedCause],
+    periods: Mapping[Loss, int],
 ) -> list[Group]:
     """Group the losses (added time or failures) that have the same cause and show the same fault.
 
     A loss that fits several groups joins the most severe one.
     """
     by_server = defaultdict[str, list[Group]](list)
-    singles = [_group_of(loss, blame, periods[loss]) for loss, blame in blames.items()]
+    singles = [
+        _group_of(loss, suspect, periods[loss]) for loss, suspect in suspects.items()
+    ]
     for new in sorted(
         singles, key=lambda each: (each.loss.is_minor, -each.loss.impact)
     ):
@@ -99,7 +103,7 @@ def _by_cause(
         for at, group in enumerate(groups):
             if _is_same_fault(timeline, group, new):
                 groups[at] = Group(
-                    group.blames + new.blames, group.periods | new.periods
+                    group.suspects + new.suspects, group.periods | new.periods
                 )
                 break
         else:

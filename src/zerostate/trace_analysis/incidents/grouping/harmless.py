@@ -38,7 +38,7 @@ _MIN_FADING_RATIO: Final = 1.5
 """A fault ends abruptly if at all, whereas the delay of a warm-up keeps falling."""
 
 
-def excuse_of(
+def hold_rule_of(
     timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
 ) -> str:
     """Return ``minor`` or ``warm_up`` if the symptoms `own` deserve no incident, or else ''.

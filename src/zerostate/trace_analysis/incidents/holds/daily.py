@@ -5,7 +5,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
-from zerostate.trace_analysis.incidents.holds.harm import Excuse
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.scales import LEVELS_PER_OCTAVE
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
@@ -24,7 +24,7 @@ _MAX_LENGTH_S: Final = DAY_S / 2
 
 
 @rule
-def judge(situation: Situation) -> Excuse | None:
+def judge(situation: Situation) -> BoundedHold | None:
     change, usual = situation.change, situation.baseline
     length_s = situation.now_s - change.start_s
     if length_s > _MAX_LENGTH_S or not len(cells := situation.abnormal):
@@ -50,7 +50,7 @@ def judge(situation: Situation) -> Excuse | None:
     is_listed = _was_incident(situation, 1) and not _was_incident(situation, 2)
     reason = _REASON(days=days, length_s=limit_s)
     hold = Hold("daily", reason, change.start_s + limit_s, is_listed=is_listed)
-    return Excuse(hold, weight=2 * min(weights))
+    return BoundedHold(hold, weight=2 * min(weights))
 
 
 def _was_incident(situation: Situation, days: int) -> bool:

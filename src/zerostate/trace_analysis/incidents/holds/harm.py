@@ -26,7 +26,7 @@ class Stop(IntEnum):
     """Its health checks have stopped, although they continued through earlier pauses."""
 
 
-class Excuse(NamedTuple):
+class BoundedHold(NamedTuple):
     """A hold that defers an incident, with the limits of harm beyond which it no longer applies.
 
     Attributes:
@@ -41,16 +41,16 @@ class Excuse(NamedTuple):
     stop: Stop = Stop.AMBIGUOUS
 
 
-def limited(situation: Situation, excuse: Excuse) -> Hold | None:
-    """Return the proposed hold, or None if the change exceeds the limits of harm in `excuse`."""
+def limited(situation: Situation, bounded: BoundedHold) -> Hold | None:
+    """Return the proposed hold, or None if the change exceeds the limits in `bounded`."""
     if situation.change.track.effect is Effect.SILENT:
-        is_explained = _stop(situation) <= excuse.stop
+        is_explained = _stop(situation) <= bounded.stop
     else:
         is_explained = (
-            situation.abnormal["weight"].sum() <= excuse.weight
-            and _worst_s(situation) <= excuse.time_s
+            situation.abnormal["weight"].sum() <= bounded.weight
+            and _worst_s(situation) <= bounded.time_s
         )
-    return excuse.hold if is_explained else None
+    return bounded.hold if is_explained else None
 
 
 def _stop(situation: Situation) -> Stop:

@@ -12,7 +12,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import totals
-from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.holds.situation import PAST_STEP_S, Situation
 from zerostate.trace_analysis.incidents.holds.surroundings import cells_of
 from zerostate.trace_analysis.incidents.measure.charges import Series
@@ -30,7 +30,7 @@ _HOUR_S: Final = 3_600
 
 
 @rule
-def judge(situation: Situation) -> Excuse | None:
+def judge(situation: Situation) -> BoundedHold | None:
     change, around = situation.change, situation.surroundings
     # The remaining requests of a partial loss show that the telemetry works.
     if change.share < 1:
@@ -57,8 +57,8 @@ def judge(situation: Situation) -> Excuse | None:
     stop = Stop.IN_PRODUCTION if around.has_running_caller else Stop.WITH_PROBES
     for step_s, last_s in ((60, change.start_s + _HOUR_S), (PAST_STEP_S, until_s)):
         if returned_s := _return_s(situation, groups, step_s, last_s):
-            return Excuse(Hold("idle", reason, returned_s), stop=stop)
-    return Excuse(Hold("idle", reason, until_s, is_final=True), stop=stop)
+            return BoundedHold(Hold("idle", reason, returned_s), stop=stop)
+    return BoundedHold(Hold("idle", reason, until_s, is_final=True), stop=stop)
 
 
 def _went_on(situation: Situation, group: set[Series]) -> bool:

@@ -5,7 +5,7 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.activity import LONG_S, Forecast, Interval
-from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.holds.situation import (
     LULL_S,
     PAST_S,
@@ -40,7 +40,7 @@ _MAX_SCRIPT_S: Final = 900
 
 
 @rule
-def judge(situation: Situation) -> Iterator[Excuse]:
+def judge(situation: Situation) -> Iterator[BoundedHold]:
     change, activity = situation.change, situation.activity
     for forecast in activity.forecasts():
         if hold := _as_forecast(situation, forecast):
@@ -53,7 +53,7 @@ def judge(situation: Situation) -> Iterator[Excuse]:
                 and hold.is_listed
                 and not (forecast.is_daily or situation.is_worker or situation.is_alive)
             )
-            yield Excuse(
+            yield BoundedHold(
                 hold, stop=Stop.AMBIGUOUS if is_doubted else Stop.IN_PRODUCTION
             )
     if change.track.series.operation or change.share < 1:
@@ -61,18 +61,18 @@ def judge(situation: Situation) -> Iterator[Excuse]:
     outages = [Interval(e.start_s, e.progress.end_s) for e in situation.outages]
     if gap_s := activity.chance_gap_s(change.wait_s, outages):
         hold = Hold(_RULE, _USUAL(), change.start_s + gap_s)
-        yield Excuse(hold, stop=Stop.IN_PRODUCTION)
+        yield BoundedHold(hold, stop=Stop.IN_PRODUCTION)
     if situation.is_alive and not situation.is_worker:
         yield from _without_users(situation)
     if _may_have_finished(situation):
-        yield Excuse(Hold(_RULE, _FINISHED(), change.alarm_s, is_final=True))
+        yield BoundedHold(Hold(_RULE, _FINISHED(), change.alarm_s, is_final=True))
 
 
-def _without_users(situation: Situation) -> Iterator[Excuse]:
+def _without_users(situation: Situation) -> Iterator[BoundedHold]:
     """Yield holds for a server that has no requests but is still running, so may just lack users."""
     start_s, activity = situation.change.start_s, situation.activity
     if situation.serves_probes:
-        yield Excuse(Hold(_RULE, _RUNNING(), start_s + LULL_S))
+        yield BoundedHold(Hold(_RULE, _RUNNING(), start_s + LULL_S))
     if activity.is_intermittent:
         working_days = 2  # An entire day may pass without a session.
     elif situation.serves_probes and activity.period.length_s < LONG_S:
@@ -83,7 +83,7 @@ def _without_users(situation: Situation) -> Iterator[Excuse]:
     for _ in range(working_days):
         until_s += DAY_S + activity.days_off_s(until_s + DAY_S)
     hold = Hold(_RULE, _RUNNING(), until_s + 2 * LONG_S, is_listed=True)
-    yield Excuse(hold, stop=Stop.IN_PRODUCTION)
+    yield BoundedHold(hold, stop=Stop.IN_PRODUCTION)
 
 
 def _as_forecast(situation: Situation, forecast: Forecast) -> Hold | None:

@@ -6,7 +6,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import Traffic, totals
-from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.tracks import Track
 from zerostate.trace_analysis.incidents.shared.decisions import rule
@@ -28,7 +28,7 @@ _TRIAL_WAITS: Final = 4
 
 
 @rule
-def judge(situation: Situation) -> Excuse | None:
+def judge(situation: Situation) -> BoundedHold | None:
     change, around = situation.change, situation.surroundings
     start_s, step_s = change.start_s, change.step_s
     until_s = start_s + max(_TRIAL_WAITS * change.wait_s, BASELINE_S)
@@ -48,7 +48,7 @@ def judge(situation: Situation) -> Excuse | None:
                 reason = _REASON(is_operation=bool(other.series.operation))
                 hold = Hold("renamed", reason, until_s, is_final=True)
                 # Its health checks have the new name too.
-                return Excuse(hold, stop=Stop.WITH_PROBES)
+                return BoundedHold(hold, stop=Stop.WITH_PROBES)
     return None
 
 

@@ -16,14 +16,14 @@ from zerostate.trace_analysis.incidents.holds import (
     unused,
     waits,
 )
-from zerostate.trace_analysis.incidents.holds.harm import Excuse, limited
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, limited
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
 from zerostate.trace_analysis.incidents.shared.facts import define
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.trace_analysis.incidents.shared.thresholds import ADOPTION_S
 
-_Judge: TypeAlias = Callable[[Situation], Excuse | Iterator[Excuse] | None]
+_Judge: TypeAlias = Callable[[Situation], BoundedHold | Iterator[BoundedHold] | None]
 
 RULES: Final[Sequence[tuple[_Judge, Collection[Effect]]]] = (
     (renamed.judge, [Effect.SILENT]),
@@ -70,8 +70,8 @@ def holds_of(
 
 def _consult(judge: _Judge, situation: Situation) -> list[Hold]:
     result = judge(situation)
-    excuses = result if isinstance(result, Iterator) else [result]
-    holds = (limited(situation, each) for each in excuses if each)
+    proposed = result if isinstance(result, Iterator) else [result]
+    holds = (limited(situation, each) for each in proposed if each)
     return [each for each in holds if each]
 
 

@@ -3,7 +3,7 @@
 from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
-from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import define
@@ -29,7 +29,7 @@ _MAX_RATIO: Final = 3
 
 
 @rule
-def judge(situation: Situation) -> Excuse | None:
+def judge(situation: Situation) -> BoundedHold | None:
     change, around = situation.change, situation.surroundings
     usual, *later = around.rates(around.probes)
     remaining = 1 - change.share
@@ -39,11 +39,11 @@ def judge(situation: Situation) -> Excuse | None:
     is_alike = remaining / _MAX_RATIO <= share <= min(_MAX_RATIO * remaining, 0.6)
     hold = Hold("sampled", _REASON(), change.alarm_s, is_final=True)
     # Rare health checks may seem to have stopped.
-    return Excuse(hold, stop=Stop.WITH_PROBES) if is_alike else None
+    return BoundedHold(hold, stop=Stop.WITH_PROBES) if is_alike else None
 
 
 @rule
-def judge_job(situation: Situation) -> Excuse | None:
+def judge_job(situation: Situation) -> BoundedHold | None:
     """Hold the missed runs of a job whose traces are probably dropped by sampling.
 
     This applies if its previous gap was no outage, and only one or two runs have been seen since.
@@ -56,4 +56,6 @@ def judge_job(situation: Situation) -> Excuse | None:
         return None
     runs = (change.start_s - earlier[0].progress.end_s) / change.usual_gap_s
     hold = Hold("sampled", _JOB(), change.alarm_s, is_final=True)
-    return Excuse(hold, stop=Stop.IN_PRODUCTION) if runs < MIN_AFFECTED - 1 else None
+    return (
+        BoundedHold(hold, stop=Stop.IN_PRODUCTION) if runs < MIN_AFFECTED - 1 else None
+    )

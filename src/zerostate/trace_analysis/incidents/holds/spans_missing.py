@@ -4,7 +4,7 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import is_probe
-from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.holds.surroundings import Surroundings
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -21,7 +21,7 @@ _REASON: Final = define(
 
 
 @rule
-def judge(situation: Situation) -> Excuse | None:
+def judge(situation: Situation) -> BoundedHold | None:
     change, around = situation.change, situation.surroundings
     if change.track.series.operation:
         return None
@@ -32,7 +32,7 @@ def judge(situation: Situation) -> Excuse | None:
     reason = _REASON(has_callers=bool(around.calls))
     hold = Hold(RULE, reason, change.alarm_s, is_final=True)
     # The spans of its health checks are missing too.
-    return Excuse(hold, stop=Stop.WITH_PROBES) if is_working else None
+    return BoundedHold(hold, stop=Stop.WITH_PROBES) if is_working else None
 
 
 def _still_calls(around: Surroundings, service: str) -> bool:

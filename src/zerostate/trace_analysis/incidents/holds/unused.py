@@ -3,7 +3,7 @@
 from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
-from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.shared.decisions import rule
@@ -18,7 +18,7 @@ _REASON: Final = define(
 
 
 @rule
-def judge(situation: Situation) -> Excuse | None:
+def judge(situation: Situation) -> BoundedHold | None:
     change, around = situation.change, situation.surroundings
     if not around.calls:
         return None
@@ -26,7 +26,7 @@ def judge(situation: Situation) -> Excuse | None:
     # One operation follows its callers, and the queue shows a consumer that has stopped.
     if operation or all(each.signal is Signal.RECEIPT for each in around.calls):
         hold = Hold("unused", _REASON(), change.alarm_s, is_final=True)
-        return _excuse(hold, is_released=_has_released_caller(situation))
+        return _bounded(hold, is_released=_has_released_caller(situation))
     if around.rates(around.attempts)[1:].any() or not around.continues(around.demand):
         return None
     is_alive = situation.is_alive
@@ -35,12 +35,14 @@ def judge(situation: Situation) -> Excuse | None:
     # Its metrics and logs need some time to show whether it is running.
     until_s = max(change.alarm_s, change.start_s + SIGNS_S[0]) + SIGNS_S[1]
     hold = Hold("unused", reason, until_s, is_final=is_alive or is_released)
-    return _excuse(hold, is_released=is_released)
+    return _bounded(hold, is_released=is_released)
 
 
-def _excuse(hold: Hold, *, is_released: bool) -> Excuse:
+def _bounded(hold: Hold, *, is_released: bool) -> BoundedHold:
     # A service that a release has made obsolete is shut down, with its health checks.
-    return Excuse(hold, stop=Stop.WITH_PROBES if is_released else Stop.IN_PRODUCTION)
+    return BoundedHold(
+        hold, stop=Stop.WITH_PROBES if is_released else Stop.IN_PRODUCTION
+    )
 
 
 def _has_released_caller(situation: Situation) -> bool:

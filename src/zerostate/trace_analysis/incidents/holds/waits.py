@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
-from zerostate.trace_analysis.incidents.holds.harm import Excuse
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
@@ -35,7 +35,7 @@ _MAX_STREAM_S: Final = 1_800
 
 
 @rule
-def judge(situation: Situation) -> Iterator[Excuse]:
+def judge(situation: Situation) -> Iterator[BoundedHold]:
     change, usual = situation.change, situation.baseline
     times_s, weights = usual["time_s"], usual["weight"]
     longest_s = float(times_s.max(initial=0))
@@ -57,11 +57,11 @@ def judge(situation: Situation) -> Iterator[Excuse]:
         long_share = weights[times_s >= thresholds.LONG_WAIT_S].sum() / weights.sum()
         cells = situation.observations(change.start_s, situation.now_s)
         weight = _MAX_SHARE_RATIO * long_share * cells["weight"].sum()
-        yield Excuse(hold, time_s=limit_s, weight=weight)
+        yield BoundedHold(hold, time_s=limit_s, weight=weight)
     # A client decides how long a stream lasts, but not how long a job does.
     is_stream = is_varied and median_s >= thresholds.LONG_WAIT_S
     limit_s = thresholds.HEAVY_TAIL_RATIO * high_s
     if is_stream and not has_flag(usual, Flag.IS_JOB).any():
         reason = _STREAM(limit_s=limit_s, length_s=_MAX_STREAM_S)
         hold = Hold("stream", reason, change.start_s + _MAX_STREAM_S)
-        yield Excuse(hold, time_s=limit_s)
+        yield BoundedHold(hold, time_s=limit_s)

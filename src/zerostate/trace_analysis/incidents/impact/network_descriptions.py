@@ -23,7 +23,7 @@ _MAX_MESSAGE_CHARS: Final = 200
 
 def failure_behind(
     timeline: Timeline, party: str, own: Sequence[Symptom]
-) -> network_faults.Failure | None:
+) -> network_faults.PeerFailure | None:
     """Return the error that explains the symptoms of one party. A check's is the clearest.
 
     If one fault has followed another, this is the later one, which is the one to repair.

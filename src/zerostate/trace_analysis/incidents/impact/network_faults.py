@@ -63,7 +63,7 @@ _MIN_SHARED_RATIO: Final = 0.2
 _MIN_STALLED_SHARE: Final = 0.25
 
 
-class Failure(NamedTuple):
+class PeerFailure(NamedTuple):
     """The commonest error of some calls or tasks, and how many of them have it."""
 
     code: str
@@ -257,7 +257,7 @@ def last_failures(timeline: Timeline, silence: Symptom) -> Array:
     )
 
 
-def failure_of(timeline: Timeline, rows: Array, code: str = "") -> Failure | None:
+def failure_of(timeline: Timeline, rows: Array, code: str = "") -> PeerFailure | None:
     """Return the commonest error of rows, with the names of peers instead of their ids.
 
     If `code` is given, it must occur in the rows, and only its errors are candidates.
@@ -275,7 +275,7 @@ def failure_of(timeline: Timeline, rows: Array, code: str = "") -> Failure | Non
     ]
     message = max(dict.fromkeys(own), key=own.count)
     message = with_names(message, timeline.peers)
-    return Failure(code, message, len(own), len(rows))
+    return PeerFailure(code, message, len(own), len(rows))
 
 
 def responsible(timeline: Timeline, symptom: Symptom) -> str:

@@ -31,14 +31,14 @@ _REASONS: Final = {
 
 
 @rule
-def excused(
+def harmless_changes(
     changes: Mapping[str, Change],
     incidents: Iterable[Incident],
     episodes: Iterable[Episode],
 ) -> list[tuple[Change, Hold]]:
     """Return a hold for each change whose spans were examined and did not justify an incident."""
     reported = {change.key for each in incidents for change in each.changes}
-    rules = {key: e.excuse for e in episodes for key in e.changes if e.excuse}
+    rules = {key: e.hold_rule for e in episodes for key in e.changes if e.hold_rule}
     found = []
     for key, change in changes.items():
         if key not in reported:

@@ -22,7 +22,7 @@ from zerostate.trace_analysis.incidents.episodes.episode import (
     Cause,
     Episode,
 )
-from zerostate.trace_analysis.incidents.grouping.affected import Impact
+from zerostate.trace_analysis.incidents.grouping.affected import OperationImpact
 from zerostate.trace_analysis.incidents.impact.windows import reach_s
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES, Effect
@@ -376,7 +376,7 @@ class Incident:
         return is_extrapolated or any(each.is_estimate for each in self.episodes)
 
     @cached_property
-    def operations(self) -> list[Impact]:
+    def operations(self) -> list[OperationImpact]:
         parts = defaultdict(list)
         for impact in (each for episode in self.counted for each in episode.operations):
             parts[impact.service, impact.operation, impact.is_entry].append(impact)
@@ -387,7 +387,7 @@ class Incident:
             ).tolist()
             grown, failures = self._grown(affected, failed)
             total = round(total * grown / max(affected, 1))
-            found.append(Impact(*key, grown, failures, total))
+            found.append(OperationImpact(*key, grown, failures, total))
         return sorted(found, key=lambda each: (-each.failed, -each.affected, each))
 
     @cached_property

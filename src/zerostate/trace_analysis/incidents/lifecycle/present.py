@@ -10,7 +10,7 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
-from zerostate.trace_analysis.incidents.episodes.outlines import outline
+from zerostate.trace_analysis.incidents.episodes.outlines import episode_without_spans
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.decisions import rule
@@ -97,7 +97,10 @@ def up_to_date(
             for key in each.changes
             if changes.get(key) in later
         }
-        yield from (replace(outline(e), is_period=episode.is_period) for e in silences)
+        yield from (
+            replace(episode_without_spans(e), is_period=episode.is_period)
+            for e in silences
+        )
         kept = [key for key in episode.changes if key not in split]
         unowned.difference_update(kept)
         yield replace(episode, changes=kept) if split else episode

@@ -152,7 +152,7 @@ def harmless_incidents(episodes: Iterable[Episode]) -> Iterator[Incident]:
     """Yield harmless slowdowns as minor incidents, so their slow callers are not reported either."""
     for each in episodes:
         if each.is_period and (
-            each.excuse == "warm_up" or (each.excuse and each.is_minor)
+            each.hold_rule == "warm_up" or (each.hold_rule and each.is_minor)
         ):
             yield Incident([replace(each, is_minor=True)], [])
 

@@ -30,7 +30,7 @@ _MIN_EXCLUSIVE_COVERAGE: Final = 0.7
 """The usual slow requests count as affected too, so a value that no healthy one has needs less."""
 
 
-class Requests(NamedTuple):
+class ComparedRequests(NamedTuple):
     """Requests in time order, from during a fault and from before it.
 
     Attributes:
@@ -69,7 +69,7 @@ class Confinement(NamedTuple):
         return dict(zip(self._fields, self[:4], strict=False))
 
 
-def typical_values(requests: Requests, rows: Array, codes: Array) -> list[int]:
+def typical_values(requests: ComparedRequests, rows: Array, codes: Array) -> list[int]:
     """Return the value that is most typical of the affected requests, and those like it.
 
     `rows` and `codes` are distinct pairs of a request and one of its values. Values are
@@ -101,7 +101,7 @@ def chance_of(chosen: int, candidates: int) -> float:
 
 
 def confinement(
-    requests: Requests,
+    requests: ComparedRequests,
     has_value: Array,
     has_key: Array,
     min_evidence: float = MIN_CONFINEMENT_EVIDENCE,
@@ -139,7 +139,7 @@ def _odds_ratio(hits: int, size: int, other_hits: int, others: int) -> float:
 
 
 def _evidence_within_operations(
-    requests: Requests, has_value: Array, is_compared: Array
+    requests: ComparedRequests, has_value: Array, is_compared: Array
 ) -> float:
     total = 0.0
     for code in np.unique(requests.operations[requests.is_affected]).tolist():
@@ -152,7 +152,7 @@ def _evidence_within_operations(
     return total
 
 
-def _is_new(requests: Requests, has_value: Array, is_earlier: Array) -> bool:
+def _is_new(requests: ComparedRequests, has_value: Array, is_earlier: Array) -> bool:
     """Return whether an attribute value, such as a version, first appeared when the fault began."""
     earliest = has_value[requests.is_affected][:EARLIEST]
     if (

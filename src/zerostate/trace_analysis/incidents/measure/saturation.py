@@ -32,7 +32,7 @@ EXPORT_INTERVAL_S: Final = 60
 
 
 class Source(NamedTuple):
-    """The selection of the stored series from which a `Reading` is computed.
+    """The selection of the stored series from which a `MetricReading` is computed.
 
     Attributes:
         service: The plain name of the service that exported them.
@@ -47,7 +47,7 @@ class Source(NamedTuple):
     group_by: str = ""
 
 
-class Reading(NamedTuple):
+class MetricReading(NamedTuple):
     """A metric's time series: gauge values, or per-second rates since the previous data point.
 
     Attributes:
@@ -77,7 +77,7 @@ class Saturation(NamedTuple):
     """
 
     meter: Meter
-    curve: Reading
+    curve: MetricReading
     before: float | None
     during: float
 
@@ -112,14 +112,14 @@ def describes(owner: Origin, origin: Origin) -> bool:
 class Meters:
     """The values of `METERS` over time, by the resource that reported them."""
 
-    def __init__(self, readings: Iterable[Reading] = ()) -> None:
-        by_name = defaultdict[str, dict[tuple[str, ...], list[Reading]]](dict)
+    def __init__(self, readings: Iterable[MetricReading] = ()) -> None:
+        by_name = defaultdict[str, dict[tuple[str, ...], list[MetricReading]]](dict)
         for each in readings:
             # A container's id changes when it restarts, and only some receivers name its node.
             place = each.owner.environment, each.owner.instance, each.container
             key = place if each.container and each.owner.instance else each.owner
             by_name[each.name].setdefault(key, []).append(each)
-        self._curves: dict[Meter, list[Reading]] = {}
+        self._curves: dict[Meter, list[MetricReading]] = {}
         for meter in METERS:
             self._curves[meter] = [
                 curve
@@ -169,15 +169,15 @@ class Meters:
 
 
 def _curves(
-    meter: Meter, readings: Sequence[Reading], totals: Sequence[Reading]
-) -> Iterator[Reading]:
+    meter: Meter, readings: Sequence[MetricReading], totals: Sequence[MetricReading]
+) -> Iterator[MetricReading]:
     """Combine a metric's time series from one process or host into curves of resource usage.
 
     The values are divided by the capacities in `totals`, if the meter has any.
     """
     keys, pattern = meter.only
 
-    def is_counted(reading: Reading) -> bool:
+    def is_counted(reading: MetricReading) -> bool:
         return re.fullmatch(pattern, first_text(reading.attributes, *keys)) is not None
 
     groups = defaultdict(list)
@@ -212,12 +212,12 @@ def _curves(
         yield group[0]._replace(times_s=times_s, values=values, source=source)
 
 
-def _exports_s(readings: Sequence[Reading]) -> Array:
+def _exports_s(readings: Sequence[MetricReading]) -> Array:
     times_s = np.concatenate([each.times_s for each in readings])
     return np.asarray(times_s[np.unique(times_s.round(), return_index=True)[1]])
 
 
-def _sum(readings: Iterable[Reading], times_s: Array) -> Array:
+def _sum(readings: Iterable[MetricReading], times_s: Array) -> Array:
     """Add series at the times of their exports. A series may be omitted while it is 0."""
     total = np.zeros(len(times_s))
     for each in readings:
@@ -226,14 +226,14 @@ def _sum(readings: Iterable[Reading], times_s: Array) -> Array:
     return total
 
 
-def _values(curve: Reading, period_s: tuple[float, float]) -> Array:
+def _values(curve: MetricReading, period_s: tuple[float, float]) -> Array:
     is_inside = (curve.times_s > period_s[0]) & (curve.times_s <= period_s[1])
     return np.asarray(curve.values[is_inside])
 
 
 def _saturation(
     meter: Meter,
-    curves: Sequence[Reading],
+    curves: Sequence[MetricReading],
     periods: Periods,
     processes: Sequence[Origin],
     origin: Origin,
@@ -280,7 +280,9 @@ def _saturation(
     return max(found, key=lambda each: each.during, default=None)
 
 
-def _predecessors(curve: Reading, curves: Sequence[Reading], periods: Periods) -> Array:
+def _predecessors(
+    curve: MetricReading, curves: Sequence[MetricReading], periods: Periods
+) -> Array:
     """Return the earlier values of a metric in the whole service, as a baseline for a new instance."""
     is_service = curve.owner.name != UNKNOWN_SERVICE
     parts = [

@@ -14,8 +14,8 @@ from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.contrast import (
     MIN_CONFINEMENT_EVIDENCE,
+    ComparedRequests,
     Confinement,
-    Requests,
     chance_of,
     confinement,
     typical_values,
@@ -34,7 +34,7 @@ from zerostate.trace_analysis.incidents.reasons.case import (
     literal,
     of_service,
 )
-from zerostate.trace_analysis.incidents.reasons.samples import Sample
+from zerostate.trace_analysis.incidents.reasons.samples import RequestSample
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED
@@ -77,7 +77,7 @@ _SECRET_VALUE: Final = re.compile(
 """They match the attributes whose values must not reach summaries and notifications."""
 
 
-class Key(NamedTuple):
+class AttributeKey(NamedTuple):
     """An attribute of a service's ``span`` or ``resource``, or a ``flag``."""
 
     service: str
@@ -85,7 +85,7 @@ class Key(NamedTuple):
     name: str
 
 
-class Entry(NamedTuple):
+class SampledValue(NamedTuple):
     """One attribute value of the sampled request `row`. For a span attribute, `step` names the span."""
 
     row: int
@@ -94,10 +94,10 @@ class Entry(NamedTuple):
     origin: Origin
 
 
-class Column(NamedTuple):
+class AttributeColumn(NamedTuple):
     """The values of one attribute in the sampled requests, and a process that recorded it."""
 
-    entries: set[Entry]
+    entries: set[SampledValue]
     origin: Origin
 
 
@@ -110,7 +110,7 @@ class Candidate(NamedTuple):
         is_of_process: Whether each process has only one value, like its port.
     """
 
-    key: Key
+    key: AttributeKey
     operator: str
     values: tuple[object, ...]
     origin: Origin
@@ -160,7 +160,7 @@ def shared_value(case: Case) -> Iterator[Reason]:
     sample, tested = case.sample, list(candidates(case, case.sample))
     is_read = case.is_read(sample)
     requests = sample.requests._replace(operations=_operations(case))
-    requests = Requests(*(each[is_read] for each in requests))
+    requests = ComparedRequests(*(each[is_read] for each in requests))
     # The more values are tried, the likelier it is that one fits by chance.
     min_evidence = MIN_CONFINEMENT_EVIDENCE + math.log(len(tested) or 1)
     found = [
@@ -193,10 +193,10 @@ def shared_value(case: Case) -> Iterator[Reason]:
     query = _log_query(case, best) or case.query(*best.conditions())
     if _is_version(best.key):
         claim = fact("shared_version", versions=best.texts, service=service)
-        cause = service if proof.is_new and service != case.blame.server else ""
+        cause = service if proof.is_new and service != case.suspect.server else ""
         yield Reason("version", claim, evidence, query, cause=cause)
     else:
-        where = "" if service == case.blame.server else service
+        where = "" if service == case.suspect.server else service
         kind = "flag" if best.key.scope == "flag" else "attribute"
         yield Reason(
             kind,
@@ -217,11 +217,11 @@ def _operations(case: Case) -> Array:
     return encode(keys, {})
 
 
-def _is_version(key: Key) -> bool:
+def _is_version(key: AttributeKey) -> bool:
     return key.scope == "resource" and key.name in ORIGIN_KEYS["version"]
 
 
-def is_result(case: Case, key: Key) -> bool:
+def is_result(case: Case, key: AttributeKey) -> bool:
     """Return whether an attribute describes a request's outcome, and so cannot explain its failure."""
     is_span = key.scope == "span"
     return (
@@ -234,14 +234,14 @@ def _is_incidental(case: Case, candidate: Candidate, proof: Confinement) -> bool
     if key.scope != "resource":
         # A failed request has a shorter response, and a new process may have new values.
         is_added = proof.is_against_past and (
-            bool(case.blame.value) or candidate.is_of_process
+            bool(case.suspect.value) or candidate.is_of_process
         )
-        is_its_address = key.name in _CALLEE_KEYS and bool(case.blame.value)
+        is_its_address = key.name in _CALLEE_KEYS and bool(case.suspect.value)
         return is_result(case, key) or is_added or is_its_address
     # The blame has tested versions and places on all requests instead of a sample.
-    value, server = case.blame.value, case.blame.server
+    value, server = case.suspect.value, case.suspect.server
     is_stated = bool(value) and (
-        server in (key.service, value) or candidate.texts == case.blame.values
+        server in (key.service, value) or candidate.texts == case.suspect.values
     )
     is_tested = _is_version(key) and any(
         each.change and each.series.service == key.service for each in case.alike
@@ -262,10 +262,10 @@ def _rank(case: Case, candidate: Candidate) -> tuple[int, bool]:
         order = _RESOURCE_ORDER.index(key.name)
     elif key.scope == "span":
         order = len(_RESOURCE_ORDER)
-    return order, key.service != case.blame.server
+    return order, key.service != case.suspect.server
 
 
-def candidates(case: Case, sample: Sample) -> Iterator[Candidate]:
+def candidates(case: Case, sample: RequestSample) -> Iterator[Candidate]:
     """Yield attribute conditions that may distinguish the affected requests from the others.
 
     Each tests for an attribute's most typical values (``tenant = a``) or a large number (``items ≥
@@ -273,7 +273,7 @@ def candidates(case: Case, sample: Sample) -> Iterator[Candidate]:
     """
     is_affected = sample.requests.is_affected
 
-    def mask(entries: Collection[Entry]) -> Array:
+    def mask(entries: Collection[SampledValue]) -> Array:
         return np.bincount([e.row for e in entries], minlength=len(is_affected)) > 0
 
     for key, (entries, origin) in sorted(_columns(case, sample).items()):
@@ -327,7 +327,7 @@ def _is_identifier(name: str, values: Collection[object]) -> bool:
 
 
 def _large(
-    entries: Collection[Entry], is_affected: Array, has_key: Array
+    entries: Collection[SampledValue], is_affected: Array, has_key: Array
 ) -> tuple[float, Array] | None:
     """Return a threshold on a numeric attribute, and a mask of the requests that reach it.
 
@@ -354,8 +354,8 @@ def _large(
     return int(limit) if limit.is_integer() else limit, sizes >= limit
 
 
-def _columns(case: Case, sample: Sample) -> dict[Key, Column]:
-    columns: dict[Key, Column] = {}
+def _columns(case: Case, sample: RequestSample) -> dict[AttributeKey, AttributeColumn]:
+    columns: dict[AttributeKey, AttributeColumn] = {}
     for at, spans in enumerate(case.spans_of(sample.rows)):
         seen: set[Origin] = set()
         for span in spans:
@@ -366,11 +366,13 @@ def _columns(case: Case, sample: Sample) -> dict[Key, Column]:
             for scope, name, value in _values(
                 span, has_resource=span.origin not in seen
             ):
-                key = Key(service, scope, name)
+                key = AttributeKey(service, scope, name)
                 if key not in columns:
-                    columns[key] = Column(set(), span.origin)
+                    columns[key] = AttributeColumn(set(), span.origin)
                 columns[key].entries.add(
-                    Entry(at, step if scope == "span" else "", value, span.origin)
+                    SampledValue(
+                        at, step if scope == "span" else "", value, span.origin
+                    )
                 )
             seen.add(span.origin)
     return columns

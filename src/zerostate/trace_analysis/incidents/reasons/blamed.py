@@ -17,7 +17,7 @@ from zerostate.trace_analysis.incidents.shared.facts import fact
 
 @rule
 def blamed_value(case: Case) -> Iterator[Reason]:
-    _, server, mechanism, values, proof, _ = case.blame
+    _, server, mechanism, values, proof, _ = case.suspect
     if mechanism is Mechanism.CACHE_MISSES and proof:
         yield Reason(
             mechanism,
@@ -59,7 +59,7 @@ def blamed_value(case: Case) -> Iterator[Reason]:
         )
         yield Reason(
             name,
-            fact("served_by", place=case.blame.place),
+            fact("served_by", place=case.suspect.place),
             case.counts(proof or _of_all(case, name), is_sample=False),
             case.query(f"({' || '.join(tests)})"),
             is_stated=True,
@@ -68,7 +68,7 @@ def blamed_value(case: Case) -> Iterator[Reason]:
 
 def _of_all(case: Case, field: str) -> Confinement:
     """Count how many affected and other requests had the blamed value of `field`, such as a host."""
-    timeline, values = case.timeline, case.blame.values
+    timeline, values = case.timeline, case.suspect.values
     hits = size = other_hits = others = 0
     for each in case.distinct:
         rows = timeline.during(each.code, *each.rows["start_s"][[0, -1]])

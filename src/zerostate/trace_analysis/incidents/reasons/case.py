@@ -19,12 +19,12 @@ from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.reasons.samples import (
-    Sample,
+    RequestSample,
     load_sample,
     longest_sample,
     sample_of,
 )
-from zerostate.trace_analysis.incidents.search.blame import Blame
+from zerostate.trace_analysis.incidents.search.blame import SuspectedCause
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
@@ -61,7 +61,7 @@ class SpanDetail(NamedTuple):
     is_implied_failure: bool = False
 
 
-class LogChange(NamedTuple):
+class LogPattern(NamedTuple):
     """The records of a service that have one template and type of exception.
 
     Attributes:
@@ -110,23 +110,23 @@ class Case:
     """
 
     timeline: Timeline
-    blame: Blame
+    suspect: SuspectedCause
     symptoms: Sequence[Symptom]
     periods: Periods
     meters: Meters
     spans: Mapping[int, Sequence[SpanDetail]] = field(default_factory=dict)
-    logs: Sequence[LogChange] = ()
+    logs: Sequence[LogPattern] = ()
     failed_traces: Array | None = None
     """The ``trace_low`` of the user requests that an incident counts as failed."""
 
     @property
     def main(self) -> Symptom:
-        return self.blame.symptom
+        return self.suspect.symptom
 
     @property
     def service(self) -> str:
         """The blamed service, or else the one that waited for the blamed dependency."""
-        server = self.blame.server
+        server = self.suspect.server
         return server if server in self.timeline.services else self.main.series.service
 
     @property
@@ -150,16 +150,16 @@ class Case:
         ]
 
     @cached_property
-    def sample(self) -> Sample:
+    def sample(self) -> RequestSample:
         return sample_of(self.timeline, self.alike)
 
     @cached_property
-    def load(self) -> Sample:
+    def load(self) -> RequestSample:
         """The requests to the subsystem during the fault and before, if their rate has risen."""
         return load_sample(self.timeline, self.main, self.periods)
 
     @cached_property
-    def longest(self) -> Sample:
+    def longest(self) -> RequestSample:
         """The longest requests of a service that was busy, and earlier ones."""
         return longest_sample(self.timeline, self.service, self.periods)
 
@@ -170,7 +170,7 @@ class Case:
         If all are unknown, the codes are those of its requests around the fault, preferably in
         processes that stopped.
         """
-        server, parts = self.blame.server, [np.empty(0, int)]
+        server, parts = self.suspect.server, [np.empty(0, int)]
         for each in self.symptoms:
             is_callee = each.series.service != server == each.series.server
             is_callee &= each.series.signal in (Signal.TRANSIT, Signal.QUEUE)
@@ -196,12 +196,12 @@ class Case:
         counts = np.bincount(codes[codes >= 0].astype(int))
         order = np.argsort(-counts, kind="stable")[: np.count_nonzero(counts)]
         found = [self.timeline.origins[code] for code in order.tolist()]
-        return sorted(found, key=lambda each: each.service != self.blame.server)[
+        return sorted(found, key=lambda each: each.service != self.suspect.server)[
             :_MAX_ORIGINS
         ]
 
     def with_telemetry(
-        self, spans: Mapping[int, Sequence[SpanDetail]], logs: Sequence[LogChange]
+        self, spans: Mapping[int, Sequence[SpanDetail]], logs: Sequence[LogPattern]
     ) -> "Case":
         logs = [e for e in logs if not re.match(SDK_LOGGERS, e.scope)]
         return replace(self, spans=spans, logs=logs)
@@ -221,7 +221,7 @@ class Case:
         """Yield the trace of each row, which is empty if it was not read."""
         return (self.spans.get(low, ()) for low in rows["trace_low"].tolist())
 
-    def is_read(self, sample: Sample) -> Array:
+    def is_read(self, sample: RequestSample) -> Array:
         return np.array([bool(each) for each in self.spans_of(sample.rows)], bool)
 
     def is_sampled(self, is_counted: Array) -> bool:
@@ -272,7 +272,7 @@ class Case:
         filters = [own, " && ".join(conditions)] if conditions else [own]
         return Query("traces", " && ".join(f"{{ {each} }}" for each in filters))
 
-    def log_query(self, change: LogChange) -> Query:
+    def log_query(self, change: LogPattern) -> Query:
         # Logs are searched by plain name.
         names = {each.service: each.name for each in self.origins}
         service = "" if change.is_event else names.get(change.service, change.service)

@@ -25,10 +25,10 @@ _WORD: Final = re.compile(r"\w+(?:[.-]\w+)*")
 def named_dependency(case: Case, error: Reason) -> Iterator[Reason]:
     """Yield the only dependency that the exception or the log record of failures names."""
     own = case.main.series
-    is_unknown = case.blame.server == own.service or (
+    is_unknown = case.suspect.server == own.service or (
         own.signal is Signal.CONNECTION and "://" not in own.server
     )
-    if case.blame.mechanism or not (case.is_failure and is_unknown):
+    if case.suspect.mechanism or not (case.is_failure and is_unknown):
         return
     quoted = error.value("error") or error.value("message")
     exceptions = _exceptions_of_spans(case)

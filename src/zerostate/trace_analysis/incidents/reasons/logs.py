@@ -15,7 +15,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
 from zerostate.trace_analysis.incidents.detector.records import Change, Query, Reason
 from zerostate.trace_analysis.incidents.impact.symptoms import label_of
 from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
-from zerostate.trace_analysis.incidents.reasons.case import Case, LogChange
+from zerostate.trace_analysis.incidents.reasons.case import Case, LogPattern
 from zerostate.trace_analysis.incidents.reasons.exceptions import (
     MAX_MESSAGE_CHARS,
     exception_text,
@@ -46,7 +46,7 @@ def search_words(template: str, body: str = "") -> list[str]:
     return [each for each in words if not body or each in body][:_MAX_WORDS]
 
 
-def is_new_action(change: LogChange) -> bool:
+def is_new_action(change: LogPattern) -> bool:
     """Return whether a new log message outside any trace reports an operator action, like a reload."""
     return not (change.usual or any(change.traces)) and bool(
         re.search(conventions.OPERATOR_ACTIONS, change.example)
@@ -58,7 +58,7 @@ def operator_action(case: Case) -> Iterator[Reason]:
     """Yield a reload or the like that was not logged before, and with which the fault began."""
     start_s = case.periods.during_s[0]
     # A new process also loads its configuration.
-    if case.blame.mechanism is Mechanism.DEPLOYMENT:
+    if case.suspect.mechanism is Mechanism.DEPLOYMENT:
         return
     for each in case.logs:
         lead_s = start_s - min(each.times_s, default=0)
@@ -131,7 +131,7 @@ def new_message(case: Case) -> Iterator[Reason]:
             )
         else:
             is_related = each.is_warning
-        is_callers = each.service != case.blame.server and not each.is_event
+        is_callers = each.service != case.suspect.server and not each.is_event
         # A service that does not respond logs the exception that ends it outside of requests.
         is_fatal = any(each.exception) and is_unanswered and not is_callers
         is_fatal = is_fatal and not (len(traces) or each.usual)
@@ -151,7 +151,7 @@ def new_message(case: Case) -> Iterator[Reason]:
             found,
             key=lambda e: (
                 e[0].is_event,
-                e[0].service == case.blame.server,
+                e[0].service == case.suspect.server,
                 e[0].is_warning,
                 e[0].evidence,
             ),

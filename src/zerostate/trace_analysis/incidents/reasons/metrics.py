@@ -32,14 +32,14 @@ _MAX_STEPS: Final = 1_000
 
 @rule
 def saturated_resources(case: Case) -> Iterator[Reason]:
-    server, timeline = case.blame.server, case.timeline
+    server, timeline = case.suspect.server, case.timeline
     instance = ""
     if server in timeline.services:
         is_own = np.array([*(e.service == server for e in timeline.origins), False])
         origins = case.served_by[is_own[case.served_by]]
         found = saturations(timeline, case.meters, origins, case.periods)
         instance = _only_instance(case, origins)
-    elif case.blame.mechanism is Mechanism.ZONE:
+    elif case.suspect.mechanism is Mechanism.ZONE:
         return
     else:
         # The callers of a slow dependency saturate too, so only its own host counts.
@@ -75,12 +75,12 @@ def _only_instance(case: Case, origins: Array) -> str:
 
     The result is '' otherwise, or if a version, instance or host is already blamed.
     """
-    served = case.timeline.served({case.blame.server}, *case.periods.during_s)
+    served = case.timeline.served({case.suspect.server}, *case.periods.during_s)
     own, serving = (
         {case.timeline.origins[code].instance for code in np.unique(each).tolist()}
         for each in (origins, served["origin"])
     )
-    if case.blame.value or len(own) != 1 or "" in own or serving <= own:
+    if case.suspect.value or len(own) != 1 or "" in own or serving <= own:
         return ""
     return str(min(own))
 

@@ -14,7 +14,7 @@ from zerostate.trace_analysis.incidents.shared.facts import fact
 
 @rule
 def recorded_fault(case: Case) -> Iterator[Reason]:
-    if failure := failure_behind(case.timeline, case.blame.server, case.symptoms):
+    if failure := failure_behind(case.timeline, case.suspect.server, case.symptoms):
         key = conventions.NETWORK_KEYS["code"]
         yield Reason(
             "peer",

@@ -31,7 +31,7 @@ _MIN_RESTARTS: Final = 2
 def crash_loop(case: Case) -> Iterator[Reason]:
     timeline, (start_s, end_s) = case.timeline, case.periods.during_s
     rows = timeline.served(
-        {case.blame.server}, start_s - AFTERMATH_S, end_s + AFTERMATH_S
+        {case.suspect.server}, start_s - AFTERMATH_S, end_s + AFTERMATH_S
     )
     codes, firsts = np.unique(rows["origin"], return_index=True)
     lasts = len(rows) - 1 - np.unique(rows["origin"][::-1], return_index=True)[1]
@@ -65,7 +65,7 @@ def crash_loop(case: Case) -> Iterator[Reason]:
         served = f"{of_service(processes[0])} && {any_of(map(_of_process, processes))}"
         yield Reason(
             "restarts",
-            fact("restarts", service=case.blame.server, count=len(generations)),
+            fact("restarts", service=case.suspect.server, count=len(generations)),
             fact("gaps"),
             Query("traces", f"{{ {served} }} || {case.query().text}"),
         )

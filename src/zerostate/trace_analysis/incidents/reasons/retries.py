@@ -28,7 +28,7 @@ def retry_storm(case: Case) -> Iterator[Reason]:
             timeline,
             case.main.series,
             *each,
-            server=case.blame.server,
+            server=case.suspect.server,
             signal=Signal.TRANSIT,
         )
         for each in case.periods
@@ -46,7 +46,7 @@ def retry_storm(case: Case) -> Iterator[Reason]:
         callers = tuple(sorted({each.service for each in origins}))
         yield Reason(
             "retries",
-            fact("retries", callers=callers, server=case.blame.server),
+            fact("retries", callers=callers, server=case.suspect.server),
             fact("calls_per_request", calls=calls, usual=usual),
             Query(
                 "traces",

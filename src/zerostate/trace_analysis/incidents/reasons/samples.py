@@ -8,7 +8,10 @@ import numpy as np
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.contrast import EARLIEST, Requests
+from zerostate.trace_analysis.incidents.measure.contrast import (
+    EARLIEST,
+    ComparedRequests,
+)
 from zerostate.trace_analysis.incidents.measure.saturation import Periods
 from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.statistics import rate_evidence
@@ -27,11 +30,11 @@ _MAX_REQUESTS: Final = 80
 _MIN_LOAD_RATIO: Final = 1.5
 
 
-class Sample(NamedTuple):
+class RequestSample(NamedTuple):
     """The requests that are examined as evidence, one per trace, in time order."""
 
     rows: Array
-    requests: Requests
+    requests: ComparedRequests
 
     @property
     def affected(self) -> Array:
@@ -42,7 +45,7 @@ class Sample(NamedTuple):
         return np.asarray(self.rows[~self.requests.is_affected])
 
 
-def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> Sample:
+def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> RequestSample:
     """Sample the affected requests, and healthy ones of the same operations."""
     none = timeline.rows[:0]
     abnormal = np.concatenate([none, *(each.rows for each in symptoms)])["trace_low"]
@@ -70,7 +73,7 @@ def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> Sample:
     return sample
 
 
-def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> Sample:
+def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> RequestSample:
     """Sample all requests to a symptom's subsystem, weighted in requests per second.
 
     The sample is empty unless their rate has risen.
@@ -96,11 +99,11 @@ def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> Sample:
             rows, requests = _sample(now, rows[:0], before)
             weights = requests.weights * rows["weight"]
             weights /= np.where(requests.is_affected, *lengths_s)
-            return Sample(rows, requests._replace(weights=weights))
+            return RequestSample(rows, requests._replace(weights=weights))
     return _sample(rows[:0], rows[:0], rows[:0])
 
 
-def longest_sample(timeline: Timeline, service: str, periods: Periods) -> Sample:
+def longest_sample(timeline: Timeline, service: str, periods: Periods) -> RequestSample:
     """Sample a service's longest requests during a fault, and earlier requests for comparison.
 
     Weights are shares of the total request time. The sample is empty unless the longest requests
@@ -116,10 +119,12 @@ def longest_sample(timeline: Timeline, service: str, periods: Periods) -> Sample
     rows, requests = _sample(
         longest, now[:0], before[before["start_s"] < start_s - AFTERMATH_S]
     )
-    return Sample(rows, requests._replace(weights=rows["request_time_s"] / total_s))
+    return RequestSample(
+        rows, requests._replace(weights=rows["request_time_s"] / total_s)
+    )
 
 
-def _sample(affected: Array, concurrent: Array, earlier: Array) -> Sample:
+def _sample(affected: Array, concurrent: Array, earlier: Array) -> RequestSample:
     affected, concurrent, earlier = map(_one_per_trace, (affected, concurrent, earlier))
     # The requests nearest to the start show whether a value arrived with it.
     parts = [
@@ -140,13 +145,13 @@ def _sample(affected: Array, concurrent: Array, earlier: Array) -> Sample:
     ]
     rows = np.concatenate(chosen)
     order = np.argsort(rows["start_s"], kind="stable")
-    requests = Requests(
+    requests = ComparedRequests(
         np.repeat([True, True, False, False, False], sizes)[order],
         np.repeat([False, False, False, True, True], sizes)[order],
         np.repeat(weights, sizes)[order],
         rows["series"][order],
     )
-    return Sample(rows[order], requests)
+    return RequestSample(rows[order], requests)
 
 
 def _one_per_trace(rows: Array) -> Array:

@@ -67,7 +67,7 @@ def reasons_of(case: Case) -> list[Reason]:
     if "message" in found or "surge" in found:
         found.pop("attribute", None)
     # That a crashing service refuses its callers says nothing about why it crashes.
-    if "restarts" in found and case.main.series.service != case.blame.server:
+    if "restarts" in found and case.main.series.service != case.suspect.server:
         found.pop("exception", None)
     return list(found.values())[:MAX_REASONS]
 

@@ -72,7 +72,9 @@ def surge(case: Case) -> Iterator[Reason]:
 @rule
 def expensive_route(case: Case) -> Iterator[Reason]:
     timeline, service = case.timeline, case.service
-    demand = case.blame.demand or new_demand(timeline, service, *case.periods.during_s)
+    demand = case.suspect.demand or new_demand(
+        timeline, service, *case.periods.during_s
+    )
     if not demand:
         return
     rows = demand.rows
@@ -95,7 +97,7 @@ def expensive_route(case: Case) -> Iterator[Reason]:
 @rule
 def expensive_client(case: Case) -> Iterator[Reason]:
     """Yield a new attribute value, such as a tenant, whose requests took most of a service's time."""
-    if case.is_failure and case.blame.server != case.service:
+    if case.is_failure and case.suspect.server != case.service:
         return  # Requests that wait for a broken dependency are its victims.
     requests, found = case.longest.requests, []
     total = len(case.timeline.served({case.service}, *case.periods.during_s))

@@ -47,7 +47,7 @@ PLACES: Final = (Mechanism.INSTANCE, Mechanism.HOST, Mechanism.ZONE)
 """Their values are the names of fields of `Origin`, narrowest first."""
 
 
-class Blame(NamedTuple):
+class SuspectedCause(NamedTuple):
     """A symptom with its cause. `values` are the versions, instances, hosts or zones, if any."""
 
     symptom: Symptom

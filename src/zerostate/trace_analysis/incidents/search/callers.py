@@ -25,8 +25,8 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.search.blame import (
-    Blame,
     Mechanism,
+    SuspectedCause,
     periods_of,
     saturations,
 )
@@ -52,8 +52,8 @@ _MIN_POOL_WAIT_S: Final = 0.1
 """A refused connection fails faster than this, and a pool's timeout does not."""
 
 
-def _caller(loss: Loss, mechanism: Mechanism | None) -> Blame:
-    return Blame(loss.core.main, loss.series.service, mechanism)
+def _caller(loss: Loss, mechanism: Mechanism | None) -> SuspectedCause:
+    return SuspectedCause(loss.core.main, loss.series.service, mechanism)
 
 
 def _has_slow_calls(loss: Loss) -> bool:
@@ -62,7 +62,7 @@ def _has_slow_calls(loss: Loss) -> bool:
 
 
 @rule
-def lack_of_descriptors(scene: Scene, loss: Loss) -> Blame | None:
+def lack_of_descriptors(scene: Scene, loss: Loss) -> SuspectedCause | None:
     """Blame the caller if its calls failed because it had run out of file descriptors."""
     symptom = loss.core.main
     # A callee that responded may have sent the text of its own error.
@@ -75,18 +75,20 @@ def lack_of_descriptors(scene: Scene, loss: Loss) -> Blame | None:
 
 
 @rule
-def starvation(scene: Scene, loss: Loss) -> Blame | None:
+def starvation(scene: Scene, loss: Loss) -> SuspectedCause | None:
     """Blame a slow service's load if a surge of requests to one route kept it busy."""
     service, core = loss.series.service, loss.core
     is_slow_itself = any(e.series.server == service for e in scene.concurrent(loss))
     if not (loss.is_delay and is_slow_itself):
         return None
     demand = new_demand(scene.timeline, service, core.start_s, core.end_s)
-    return demand and Blame(core.main, service, Mechanism.MORE_LOAD, demand=demand)
+    return demand and SuspectedCause(
+        core.main, service, Mechanism.MORE_LOAD, demand=demand
+    )
 
 
 @rule
-def saturation(scene: Scene, loss: Loss) -> Blame | None:
+def saturation(scene: Scene, loss: Loss) -> SuspectedCause | None:
     """Blame the caller for slow calls if it lacked CPU time, and so read the responses late."""
     if not _has_slow_calls(loss):
         return None
@@ -101,7 +103,7 @@ def saturation(scene: Scene, loss: Loss) -> Blame | None:
 
 
 @rule
-def network_delay(scene: Scene, loss: Loss) -> Blame | None:
+def network_delay(scene: Scene, loss: Loss) -> SuspectedCause | None:
     """Blame the caller's network if its incoming and outgoing calls are delayed alike."""
     is_delayed = _has_slow_calls(loss) and _is_caller_delayed(
         scene.timeline, loss.core.main, scene.symptoms_beside(loss)
@@ -110,7 +112,7 @@ def network_delay(scene: Scene, loss: Loss) -> Blame | None:
 
 
 @rule
-def exhausted_pool(scene: Scene, loss: Loss) -> Blame | None:
+def exhausted_pool(scene: Scene, loss: Loss) -> SuspectedCause | None:
     """Blame the caller's pool if requests wait for connections, although queries are as usual."""
     has_slow_queries = any(
         each.series.server == loss.series.server and each.series.signal is Signal.CALL
@@ -123,7 +125,7 @@ def exhausted_pool(scene: Scene, loss: Loss) -> Blame | None:
 
 
 @rule
-def more_calls(_scene: Scene, loss: Loss) -> Blame | None:
+def more_calls(_scene: Scene, loss: Loss) -> SuspectedCause | None:
     """Blame the caller if each request makes more calls than before, and they are not retries."""
     rows, baseline = loss.core.main.rows, loss.core.main.baseline
     if loss.series.signal is Signal.CONNECTION or not makes_more_calls(rows, baseline):
@@ -131,7 +133,7 @@ def more_calls(_scene: Scene, loss: Loss) -> Blame | None:
     return None if are_retries(rows, baseline) else _caller(loss, Mechanism.MORE_CALLS)
 
 
-def stalls(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
+def stalls(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
     """Blame a service if most parts of its requests, such as calls to different callees, slow down."""
     delays = [
         e for e in scene.losses if e.effect is Effect.SLOW and e.series.signal in _PARTS

@@ -13,14 +13,14 @@ from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.measure.saturation import Meters
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.search.blame import Blame, Mechanism
+from zerostate.trace_analysis.incidents.search.blame import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.search.suspects import suspects_of
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import MINOR_RATIO
 
 _Cause = tuple[str, Mechanism | None]
-_Suspects = dict[_Cause, Blame]
+_Suspects = dict[_Cause, SuspectedCause]
 
 
 def search(
@@ -28,11 +28,11 @@ def search(
     losses: Sequence[Loss],
     meters: Meters,
     baseline: Timeline | None = None,
-) -> dict[Loss, Blame]:
+) -> dict[Loss, SuspectedCause]:
     """Return the most likely cause of each loss (added time or failures) in an environment."""
     scene = Scene(timeline, losses, meters, baseline)
     suspects = {loss: _by_cause(loss, own) for loss, own in suspects_of(scene).items()}
-    blames: dict[Loss, Blame] = {}
+    chosen: dict[Loss, SuspectedCause] = {}
     for loss in scene.losses:
         others = [
             each
@@ -45,10 +45,10 @@ def search(
         # In the remainder, this loss supports no other cause.
         suspects[loss] = {cause: suspects[loss][cause]}
         leader = next(each for each in others if cause in suspects[each])
-        blames[loss] = suspects[loss][cause]
-        if leader in blames and blames[leader].server != blames[loss].server:
-            blames[loss] = blames[leader]
-    return blames
+        chosen[loss] = suspects[loss][cause]
+        if leader in chosen and chosen[leader].server != chosen[loss].server:
+            chosen[loss] = chosen[leader]
+    return chosen
 
 
 @rule
@@ -69,19 +69,19 @@ def _is_side_effect(loss: Loss, other: Loss) -> bool:
     return loss.is_far_milder(other) and delay_s * MINOR_RATIO <= other_s
 
 
-def _by_cause(loss: Loss, blames: Sequence[Blame]) -> _Suspects:
+def _by_cause(loss: Loss, candidates: Sequence[SuspectedCause]) -> _Suspects:
     """Index a loss's suspects by subsystem and mechanism, to match them with those of other losses."""
     suspects: _Suspects = {}
     charged = loss.series.server
-    for blame in blames:
-        cause = blame.server, blame.mechanism
-        if blame.server == charged:
+    for suspect in candidates:
+        cause = suspect.server, suspect.mechanism
+        if suspect.server == charged:
             # The mechanism only adds detail about the same subsystem.
             cause = charged, None
-        elif blame.mechanism is Mechanism.DEPLOYMENT:
+        elif suspect.mechanism is Mechanism.DEPLOYMENT:
             # The callers of a subsystem may have been released together.
-            cause = charged, blame.mechanism
-        suspects.setdefault(cause, blame)
+            cause = charged, suspect.mechanism
+        suspects.setdefault(cause, suspect)
     return suspects
 
 

@@ -21,7 +21,7 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.search.blame import Blame, Mechanism
+from zerostate.trace_analysis.incidents.search.blame import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.search.releases import release
 from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.shared.decisions import rule
@@ -40,14 +40,14 @@ _MIN_MISS_RISE: Final = 0.3
 
 
 @rule
-def slow_relay(scene: Scene, loss: Loss) -> Blame | None:
+def slow_relay(scene: Scene, loss: Loss) -> SuspectedCause | None:
     symptom = loss.core.main
     is_slow = _is_relay_slow(symptom, scene.symptoms_beside(loss))
-    return Blame(symptom, symptom.series.relay) if is_slow else None
+    return SuspectedCause(symptom, symptom.series.relay) if is_slow else None
 
 
 @rule
-def name_resolution(scene: Scene, loss: Loss) -> Blame | None:
+def name_resolution(scene: Scene, loss: Loss) -> SuspectedCause | None:
     """Blame DNS if several host names cannot be resolved. A single name may just be wrong."""
 
     def is_unresolved(symptom: Symptom) -> bool:
@@ -58,33 +58,38 @@ def name_resolution(scene: Scene, loss: Loss) -> Blame | None:
     failed = (e for e in scene.losses if e.coincides(loss) and is_unresolved(e.main))
     if len({host_of(each.series.server) for each in failed}) <= 1:
         return None
-    return Blame(symptom, NAME_RESOLUTION, Mechanism.NAME_RESOLUTION)
+    return SuspectedCause(symptom, NAME_RESOLUTION, Mechanism.NAME_RESOLUTION)
 
 
 @rule
-def cache_misses(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
+def cache_misses(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
     """Blame a cache for database delays if far more of its lookups are now followed by a query."""
     calls = [
         each
         for each in scene.losses
         if each.series.signal in (Signal.CALL, Signal.CONNECTION)
     ]
-    proven: dict[Loss, Blame] = {}
+    proven: dict[Loss, SuspectedCause] = {}
     # Misses can only overload a database. One that fails no longer refills the cache.
     for loss in (each for each in calls if each.is_delay):
         for symptom in sorted(loss.symptoms, key=lambda each: -each.impact):
             if missed := _missed_cache(scene.timeline, symptom):
                 cache, proof = missed
-                proven[loss] = Blame(symptom, cache, Mechanism.CACHE_MISSES, (), proof)
+                proven[loss] = SuspectedCause(
+                    symptom, cache, Mechanism.CACHE_MISSES, (), proof
+                )
                 break
     # A release that bypasses a cache is no fault of the cache.
     proven = {loss: each for loss, each in proven.items() if not release(scene, loss)}
     yield from proven.items()
     # The other users of the database suffer too.
-    for (loss, blame), other in product(proven.items(), calls):
+    for (loss, suspect), other in product(proven.items(), calls):
         is_same_database = other.series.server == loss.series.server
         if is_same_database and other.coincides(loss) and loss.may_cause(other):
-            yield other, Blame(other.main, blame.server, Mechanism.CACHE_MISSES)
+            yield (
+                other,
+                SuspectedCause(other.main, suspect.server, Mechanism.CACHE_MISSES),
+            )
 
 
 def _is_relay_slow(symptom: Symptom, others: Sequence[Symptom]) -> bool:

@@ -7,8 +7,8 @@ import numpy as np
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.measure.contrast import (
     MIN_CONFINEMENT_EVIDENCE,
+    ComparedRequests,
     Confinement,
-    Requests,
     chance_of,
     confinement,
     typical_values,
@@ -40,7 +40,9 @@ def confined(
     rows = by_start(np.concatenate(parts))
     is_affected = np.isin(rows["request"], loss.rows["request"])
     is_earlier = rows["request_start_s"] < loss.rows["request_start_s"].min()
-    requests = Requests(is_affected, is_earlier, np.ones(len(rows)), rows["series"])
+    requests = ComparedRequests(
+        is_affected, is_earlier, np.ones(len(rows)), rows["series"]
+    )
     # The empty name has the code 0.
     codes = codes[rows[side]]
     is_version = field == "version"

@@ -16,8 +16,8 @@ from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.search.blame import (
     PLACES,
-    Blame,
     Mechanism,
+    SuspectedCause,
     periods_of,
     saturations,
 )
@@ -55,13 +55,13 @@ class _Place(NamedTuple):
 
 
 @rule
-def place_of_callee(scene: Scene, loss: Loss) -> Blame | None:
+def place_of_callee(scene: Scene, loss: Loss) -> SuspectedCause | None:
     is_traced = loss.series.signal is Signal.TRANSIT
     return _place_of(scene.timeline, loss.core, "callee") if is_traced else None
 
 
 @rule
-def place_of_caller(scene: Scene, loss: Loss) -> Blame | None:
+def place_of_caller(scene: Scene, loss: Loss) -> SuspectedCause | None:
     timeline, core = scene.timeline, loss.core
     found = _place_of(timeline, core, "origin")
     if not found and core.effect is Effect.SLOW and (slowest := _slowest(scene, core)):
@@ -98,11 +98,11 @@ def _slowest(scene: Scene, loss: Loss) -> Loss | None:
     return slowest if covered_s >= _MIN_SHARE * delays_s.sum() else None
 
 
-def _place_of(timeline: Timeline, loss: Loss, side: str) -> Blame | None:
+def _place_of(timeline: Timeline, loss: Loss, side: str) -> SuspectedCause | None:
     """Blame the fewest instances, hosts or zones of the caller or callee that account for a loss."""
     service = loss.series.service if side == "origin" else loss.series.server
     found = [
-        Blame(loss.main, service, mechanism, proof.values, proof)
+        SuspectedCause(loss.main, service, mechanism, proof.values, proof)
         for mechanism in PLACES
         if (proof := confined(timeline, loss, side, mechanism.value))
         # Every restart replaces the only instance of a service.
@@ -112,7 +112,7 @@ def _place_of(timeline: Timeline, loss: Loss, side: str) -> Blame | None:
 
 
 @rule
-def shared_places(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
+def shared_places(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
     """Blame hosts or a zone if several services are slow or failing there at the same time."""
     timeline = scene.timeline
     remainder = [
@@ -146,7 +146,7 @@ def shared_places(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
             was_spared = _was_spared(timeline, loss, best, leader.start_s)
             if not (was_spared and release(scene, loss)):
                 remainder.remove(loss)
-                yield loss, Blame(loss.main, name, best.mechanism, best.values)
+                yield loss, SuspectedCause(loss.main, name, best.mechanism, best.values)
 
 
 def _was_spared(timeline: Timeline, loss: Loss, place: _Place, since_s: float) -> bool:

@@ -13,7 +13,7 @@ from zerostate.trace_analysis.incidents.impact.symptoms import (
     makes_more_calls,
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
-from zerostate.trace_analysis.incidents.search.blame import Blame, Mechanism
+from zerostate.trace_analysis.incidents.search.blame import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.search.origins import confined
 from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.shared.decisions import rule
@@ -28,7 +28,7 @@ _IMMEDIATE_S: Final = 3
 
 
 @rule
-def release(scene: Scene, loss: Loss) -> Blame | None:
+def release(scene: Scene, loss: Loss) -> SuspectedCause | None:
     """Blame a new version if only its requests are affected, and no larger fault explains that."""
     core, service = loss.core, loss.series.service
     if any(
@@ -43,7 +43,7 @@ def release(scene: Scene, loss: Loss) -> Blame | None:
         scene.timeline, core, proof.values
     ):
         return None
-    return Blame(core.main, service, Mechanism.DEPLOYMENT, proof.values, proof)
+    return SuspectedCause(core.main, service, Mechanism.DEPLOYMENT, proof.values, proof)
 
 
 def _starts_with_release(

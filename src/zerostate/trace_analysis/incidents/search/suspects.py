@@ -13,11 +13,11 @@ from zerostate.trace_analysis.incidents.search import (
     places,
     releases,
 )
-from zerostate.trace_analysis.incidents.search.blame import Blame
+from zerostate.trace_analysis.incidents.search.blame import SuspectedCause
 from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 
-_Finder = Callable[[Scene], Iterable[tuple[Loss, Blame]]]
+_Finder = Callable[[Scene], Iterable[tuple[Loss, SuspectedCause]]]
 
 
 class _Source(NamedTuple):
@@ -27,12 +27,12 @@ class _Source(NamedTuple):
     is_conclusive: bool = False
 
 
-def _each(find: Callable[[Scene, Loss], Blame | None]) -> _Finder:
+def _each(find: Callable[[Scene, Loss], SuspectedCause | None]) -> _Finder:
     """Turn a rule for one loss into a rule for all, skipping queue backlogs and silences."""
     return lambda scene: (
-        (loss, blame)
+        (loss, suspect)
         for loss in scene.losses
-        if not _has_no_calls(loss) and (blame := find(scene, loss))
+        if not _has_no_calls(loss) and (suspect := find(scene, loss))
     )
 
 
@@ -41,17 +41,22 @@ def _has_no_calls(loss: Loss) -> bool:
 
 
 @rule
-def _peers(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
+def _peers(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
     for loss in scene.losses:
         if network_faults.is_of_network(scene.timeline, symptom := loss.core.main):
             yield (
                 loss,
-                Blame(symptom, network_faults.responsible(scene.timeline, symptom)),
+                SuspectedCause(
+                    symptom, network_faults.responsible(scene.timeline, symptom)
+                ),
             )
 
 
-def _charged(scene: Scene) -> Iterator[tuple[Loss, Blame]]:
-    return ((each, Blame(each.core.main, each.series.server)) for each in scene.losses)
+def _charged(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
+    return (
+        (each, SuspectedCause(each.core.main, each.series.server))
+        for each in scene.losses
+    )
 
 
 _SOURCES: Final = (
@@ -75,14 +80,14 @@ _SOURCES: Final = (
 """Most specific first: an earlier suspect implicates less healthy work."""
 
 
-def suspects_of(scene: Scene) -> dict[Loss, list[Blame]]:
+def suspects_of(scene: Scene) -> dict[Loss, list[SuspectedCause]]:
     """Return at least one suspect for each loss, most specific first."""
-    suspects: dict[Loss, list[Blame]] = {each: [] for each in scene.losses}
+    suspects: dict[Loss, list[SuspectedCause]] = {each: [] for each in scene.losses}
     concluded: set[Loss] = set()
     for source in _SOURCES:
-        for loss, blame in source.find(scene):
+        for loss, suspect in source.find(scene):
             if loss not in concluded:
-                suspects[loss].append(blame)
+                suspects[loss].append(suspect)
                 if source.is_conclusive:
                     concluded.add(loss)
     return suspects

@@ -15,12 +15,12 @@ import numpy as np
 
 from zerostate._base.redaction.messages import without_secrets
 from zerostate.trace_analysis.incidents.detector.gaps import Gap
-from zerostate.trace_analysis.incidents.detector.materiality import Suspicion
+from zerostate.trace_analysis.incidents.detector.materiality import Alarm
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Reason
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.grouping.group import Group
 from zerostate.trace_analysis.incidents.grouping.harm import Harm
-from zerostate.trace_analysis.incidents.holds.harm import Excuse
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
@@ -31,7 +31,7 @@ from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.tracks import Track
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.search.blame import Blame
+from zerostate.trace_analysis.incidents.search.blame import SuspectedCause
 from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.shared.decisions import Consultation
 from zerostate.trace_analysis.incidents.shared.facts import Fact
@@ -183,15 +183,15 @@ def _track(track: Track) -> _Description:
 
 
 @_description.register
-def _suspicion(suspicion: Suspicion) -> _Description:
+def _alarm(alarm: Alarm) -> _Description:
     return _since(
-        _track(suspicion.track).identity,
-        suspicion.window["start_s"][0],
-        step_s=suspicion.step_s,
-        evidence=suspicion.evidence,
-        window=suspicion.window,
-        abnormal=suspicion.abnormal,
-        baseline=suspicion.baseline,
+        _track(alarm.track).identity,
+        alarm.window["start_s"][0],
+        step_s=alarm.step_s,
+        evidence=alarm.evidence,
+        window=alarm.window,
+        abnormal=alarm.abnormal,
+        baseline=alarm.baseline,
     )
 
 
@@ -225,8 +225,8 @@ def _situation(situation: Situation) -> _Description:
 
 
 @_description.register
-def _excuse(excuse: Excuse) -> _Description:
-    return _hold(excuse.hold)
+def _bounded_hold(bounded: BoundedHold) -> _Description:
+    return _hold(bounded.hold)
 
 
 @_description.register
@@ -270,8 +270,8 @@ def _scene(scene: Scene) -> _Description:
 
 
 @_description.register
-def _blame(blame: Blame) -> _Description:
-    return _since(blame.server, blame.symptom.start_s, mechanism=blame.mechanism)
+def _suspect(suspect: SuspectedCause) -> _Description:
+    return _since(suspect.server, suspect.symptom.start_s, mechanism=suspect.mechanism)
 
 
 @_description.register
@@ -281,7 +281,7 @@ def _group(group: Group) -> _Description:
 
 @_description.register
 def _case(case: Case) -> _Description:
-    return _with_figures(_blame(case.blame).identity, symptom=case.main)
+    return _with_figures(_suspect(case.suspect).identity, symptom=case.main)
 
 
 @_description.register

@@ -10,7 +10,7 @@ from kit.stack.incidents import causes
 from kit.stack.recording import Recording, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress, Status
-from zerostate.trace_analysis.incidents.grouping.harmless import excuse_of
+from zerostate.trace_analysis.incidents.grouping.harmless import hold_rule_of
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
@@ -171,4 +171,4 @@ def test_one_slow_request_is_a_stray_once_its_change_ends(status, weight, expect
     rows = np.array([(weight, 5)], [("weight", "f4"), ("time_s", "f8")])
     own = [Symptom(0, series, Effect.SLOW, rows, rows[:0], change)]
 
-    assert bool(excuse_of(SimpleNamespace(end_s=100), own, [own])) is expected
+    assert bool(hold_rule_of(SimpleNamespace(end_s=100), own, [own])) is expected

@@ -9,7 +9,7 @@ from kit.stack.recording import JOBS, Recording, gauge, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import retired, rules
-from zerostate.trace_analysis.incidents.holds.harm import Excuse, Stop
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 
 
@@ -185,7 +185,7 @@ def test_stored_hold_of_a_retired_rule_survives_an_upgrade(monkeypatch):
 
     def judge(situation):
         hold = Hold("short_lived", reason, situation.change.alarm_s, is_final=True)
-        return Excuse(hold, stop=Stop.IN_PRODUCTION)
+        return BoundedHold(hold, stop=Stop.IN_PRODUCTION)
 
     async def run():
         async with watched(spans.batch(end_s=1_800)) as stack:

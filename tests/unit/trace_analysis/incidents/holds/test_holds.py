@@ -9,7 +9,7 @@ from kit.stack.recording import Recording, gauge, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import rules
-from zerostate.trace_analysis.incidents.holds.harm import Excuse
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.facts import define
 from zerostate.trace_analysis.incidents.shared.templates import TEMPLATES
@@ -424,7 +424,7 @@ def test_new_hold_needs_only_its_function_and_an_entry(monkeypatch, now_s, count
 
     def judge(situation):
         until_s = situation.change.start_s + 300
-        return Excuse(Hold("test", reason(length_s=300), until_s))
+        return BoundedHold(Hold("test", reason(length_s=300), until_s))
 
     monkeypatch.setattr(rules, "RULES", [*rules.RULES, (judge, [Effect.FAILING])])
     spans = Recording().serve("web GET", range(300))

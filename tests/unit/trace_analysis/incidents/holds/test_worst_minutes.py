@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
-from zerostate.trace_analysis.incidents.holds.harm import Excuse, limited
+from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, limited
 from zerostate.trace_analysis.incidents.measure.summaries import CELL
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 
@@ -21,6 +21,6 @@ def test_earlier_excused_waits_do_not_dilute_longer_ones(latest_s, is_held):
     situation = SimpleNamespace(change=change, abnormal=cells, step_s=60)
     hold = Hold("long_poll", "Requests often wait.", 3_600)
 
-    result = limited(situation, Excuse(hold, time_s=15))
+    result = limited(situation, BoundedHold(hold, time_s=15))
 
     assert result == (hold if is_held else None)

@@ -14,7 +14,7 @@ from zerostate.trace_analysis.incidents.detector.records import (
     Query,
     Reason,
 )
-from zerostate.trace_analysis.incidents.episodes.outlines import outline
+from zerostate.trace_analysis.incidents.episodes.outlines import episode_without_spans
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.remainders import unexplained
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
@@ -46,7 +46,7 @@ def test_reason_about_the_requests_of_a_minor_episode_is_not_the_incidents():
         usual_gap_s=1,
     )
     reasons = [Reason(e, e, "", Query("traces", "")) for e in ("line", "memory")]
-    main = replace(outline(change), requests=100)
+    main = replace(episode_without_spans(change), requests=100)
     minor = replace(main, requests=3, reasons=tuple(reasons))
 
     assert Incident([main, minor], [change]).reasons == reasons[1:]
@@ -87,7 +87,7 @@ def test_rest_after_an_incident_needs_ten_records_or_requests(kind, weight, coun
     failures = change(Signal.OWN, Effect.FAILING, fault)
     later = Progress(400, 400, 400, 400, weight=100 + weight)
     secondary = change(*kind, fault, later)
-    incident = Incident([outline(failures)], [failures])
+    incident = Incident([episode_without_spans(failures)], [failures])
 
     expired = SimpleNamespace(summary=lambda *_: Summary())
 

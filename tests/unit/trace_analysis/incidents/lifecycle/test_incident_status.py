@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress, Status
-from zerostate.trace_analysis.incidents.episodes.outlines import outline
+from zerostate.trace_analysis.incidents.episodes.outlines import episode_without_spans
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
@@ -30,7 +30,7 @@ def _failures(operation, last_s, **fields):
 def _status(*changes):
     """Return the status of an incident whose spans show symptoms until `_END_S`."""
     keys = [each.key for each in changes]
-    episode = replace(outline(changes[0]), end_s=_END_S, changes=keys)
+    episode = replace(episode_without_spans(changes[0]), end_s=_END_S, changes=keys)
     return Incident([episode], changes).status(_NOW_S)
 
 

@@ -10,7 +10,7 @@ from zerostate.trace_analysis.incidents.detector.records import (
     Progress,
     Status,
 )
-from zerostate.trace_analysis.incidents.episodes.outlines import outline
+from zerostate.trace_analysis.incidents.episodes.outlines import episode_without_spans
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Round
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
@@ -32,7 +32,9 @@ def _incident(last_s, *names, effect=Effect.SLOW, alarm_s=10, is_open=True, **fi
         )
         for name in names or ["web"]
     ]
-    episode = replace(outline(changes[0]), changes=[e.key for e in changes], **fields)
+    episode = replace(
+        episode_without_spans(changes[0]), changes=[e.key for e in changes], **fields
+    )
     return Incident([episode], changes)
 
 

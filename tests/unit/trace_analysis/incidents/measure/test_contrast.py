@@ -2,7 +2,10 @@
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.measure.contrast import Requests, confinement
+from zerostate.trace_analysis.incidents.measure.contrast import (
+    ComparedRequests,
+    confinement,
+)
 
 _CHECKOUT, _SEARCH = range(2)
 
@@ -12,7 +15,9 @@ def _confinement(*groups):
     counts, *fields = zip(*groups, strict=True)
     operations, is_affected, has_value = (np.repeat(each, counts) for each in fields)
     size = sum(counts)
-    requests = Requests(is_affected, np.zeros(size, bool), np.ones(size), operations)
+    requests = ComparedRequests(
+        is_affected, np.zeros(size, bool), np.ones(size), operations
+    )
     return confinement(requests, has_value, np.ones(size, bool))
 
 

@@ -9,7 +9,7 @@ import pytest
 from kit.stack.recording import Recording
 from kit.stack.traffic import START_S, stored_spans
 from zerostate.stack.store.capabilities.span_samples import columns_of
-from zerostate.trace_analysis.incidents.detector.period import Period
+from zerostate.trace_analysis.incidents.detector.period import StepBatch
 from zerostate.trace_analysis.incidents.detector.progress import acceptance_s, follow
 from zerostate.trace_analysis.incidents.detector.records import (
     Change,
@@ -116,7 +116,7 @@ def test_only_slowdowns_are_adopted_after_a_day(signal, effect, status):
     cells = np.zeros(1, CELL)
     cells["start_s"], cells["level"], cells["weight"] = 86_500, 30, 1
     history = SimpleNamespace(summary=lambda *_: Summary())
-    period = Period(
+    period = StepBatch(
         step_s=change.step_s, since_s=0, until_s=90_000, history=history, accepted={}
     )
 

@@ -16,7 +16,7 @@ from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.running import RunningSpans
-from zerostate.stack.running.table import Entry
+from zerostate.stack.running.table import SpanReport
 from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -127,7 +127,7 @@ def test_connection_that_was_opened_long_ago_does_not_witness_a_silence():
             key = socket.trace_id, socket.span_id
             payload = batch(of_service("web", socket)).payload
             times_ns = 1_400 * NS_PER_S, 10 * NS_PER_S, stack.clock.wall_ns()
-            running.report(Entry(key, payload, "web", *times_ns))
+            running.report(SpanReport(key, payload, "web", *times_ns))
             sources = Sources(
                 samples=stack.store.reader.samples,
                 analysis=stack.store.reader.analysis,

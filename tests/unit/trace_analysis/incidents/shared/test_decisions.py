@@ -41,7 +41,7 @@ def test_log_leads_from_the_alarm_to_the_cause(decisions):
     cause = _deciding(decisions, "search.cover.choose")
 
     assert "web | GET /cart" in alarm.subject
-    assert "baseline=" in alarm.inputs["suspicion"]
+    assert "baseline=" in alarm.inputs["alarm"]
     assert "abnormal=60 " in cause.inputs["loss"]
     assert cause.verdict == "[mysql]"
 

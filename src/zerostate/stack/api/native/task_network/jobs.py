@@ -18,7 +18,7 @@ from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.running.readers import decode_rows
-from zerostate.stack.running.table import Entry
+from zerostate.stack.running.table import SpanReport
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
 from zerostate.stack.store.context.result_memory import attempt
 from zerostate.stack.task_network.job_spans import PAYMENT_NAMES, PHASES, JobSpan
@@ -195,7 +195,7 @@ def _in_trace(trace_id: bytes, condition: str, limit: int | None = None) -> Trac
 async def _find(
     reader: Reader,
     query: TraceQuery,
-    entries: Sequence[Entry],
+    entries: Sequence[SpanReport],
     names: Sequence[str],
     now_ns: int,
 ) -> tuple[list[JobSpan], bool]:

@@ -9,8 +9,8 @@ import pyarrow as pa
 from zerostate._base.caches import memoise
 from zerostate.stack.otlp import service_name
 from zerostate.stack.otlp.columns import (
+    ExportRequests,
     Ranges,
-    Requests,
     decode_resource,
     decode_scope,
     optional_strings,
@@ -41,7 +41,7 @@ def ids_of(ids: pa.ChunkedArray, kind: str) -> Numbers:
 
 
 def origin_arrays(
-    blocks: Sequence[Requests], items: Sequence[Numbers]
+    blocks: Sequence[ExportRequests], items: Sequence[Numbers]
 ) -> dict[str, pa.Array]:
     """Return the service, resource and scope columns of the `items` of each block.
 

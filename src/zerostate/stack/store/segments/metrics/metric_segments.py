@@ -20,7 +20,7 @@ from zerostate.stack.store.metrics.contract import (
     MetricInfo,
     Samples,
     Selection,
-    Series,
+    TimeSeries,
     check_size,
     kind_of,
 )
@@ -157,7 +157,7 @@ def _metrics(selection: Selection, snapshot: _Snapshot) -> list[MetricInfo]:
 def _samples(selection: Selection, snapshot: _Snapshot) -> Samples:
     resource_of = cache(lambda text: _strings(resource_from_text(text)[0].attributes))
     series = [
-        Series(
+        TimeSeries(
             series_id,
             kind_of(metric_type, temporality, is_monotonic=is_monotonic),
             unit,

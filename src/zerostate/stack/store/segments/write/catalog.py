@@ -25,7 +25,11 @@ from zerostate.stack.store.segments.rollups.rollup_codec import (
 from zerostate.stack.store.segments.write import catalog_file
 from zerostate.stack.store.segments.write.catalog_rows import from_row, to_row
 from zerostate.stack.store.segments.write.log_files import LogFiles
-from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
+from zerostate.stack.store.segments.write.manifest import (
+    Manifest,
+    ManifestEntry,
+    Position,
+)
 from zerostate.stack.store.segments.write.retention_clock import ClockReading
 from zerostate.stack.store.writing.directory import DISK_FULL
 
@@ -317,7 +321,7 @@ class Catalog:
         return Position(row[0], row[1], last_id if first_id is None else first_id - 1)
 
     def manifest(self, now: ClockReading, segments: Iterable[Segment]) -> Manifest:
-        return Manifest(self.position(), now, tuple(map(Entry.of, segments)))
+        return Manifest(self.position(), now, tuple(map(ManifestEntry.of, segments)))
 
     def advance(self, generation: int, last_number: int) -> None:
         """Set the position of a rebuilt catalog."""

@@ -32,7 +32,7 @@ _ENTRY: Final = struct.Struct("<6q")
 _CRC_BYTES: Final = 4
 
 
-class Entry(NamedTuple):
+class ManifestEntry(NamedTuple):
     """The fields of a `Segment` that are needed to verify and reindex it."""
 
     number: int
@@ -43,7 +43,7 @@ class Entry(NamedTuple):
     span_count: int
 
     @classmethod
-    def of(cls, segment: Segment) -> "Entry":
+    def of(cls, segment: Segment) -> "ManifestEntry":
         return cls(
             segment.number,
             segment.stored_ns,
@@ -72,7 +72,7 @@ class Position(NamedTuple):
 class Manifest:
     position: Position
     moment: ClockReading
-    entries: tuple[Entry, ...]
+    entries: tuple[ManifestEntry, ...]
 
     @classmethod
     def read(cls, directory: Path) -> "Manifest | None":
@@ -81,7 +81,7 @@ class Manifest:
         if not data.startswith(_KNOWN_MAGICS):
             return None
         _, *position, store_ns, wall_ns = _HEADER.unpack_from(data)
-        entries = map(Entry._make, _ENTRY.iter_unpack(data[_HEADER.size :]))
+        entries = map(ManifestEntry._make, _ENTRY.iter_unpack(data[_HEADER.size :]))
         return cls(Position(*position), ClockReading(store_ns, wall_ns), tuple(entries))
 
     def write(self, directory: Path) -> None:

@@ -12,7 +12,11 @@ from zerostate.stack.store.segments.write.catalog_file import (
     open_unlocked,
 )
 from zerostate.stack.store.segments.write.log_files import find_log_files, with_stop_ids
-from zerostate.stack.store.segments.write.manifest import Entry, Manifest, Position
+from zerostate.stack.store.segments.write.manifest import (
+    Manifest,
+    ManifestEntry,
+    Position,
+)
 from zerostate.stack.store.segments.write.retention_clock import ClockReading
 
 _DAMAGE: Final = (sqlite3.Error, OSError, TypeError, ValueError, MemoryError)
@@ -103,7 +107,7 @@ def _read_log(
 
 
 def _manifest(db: sqlite3.Connection) -> Manifest:
-    entries = tuple(Entry(*map(_integer, row)) for row in db.execute(_ENTRIES))
+    entries = tuple(ManifestEntry(*map(_integer, row)) for row in db.execute(_ENTRIES))
     generation, last_number = 0, max((entry.number for entry in entries), default=0)
     if db.execute("pragma table_info(position)").fetchall():
         generation, last_number = db.execute("select * from position").fetchone()
