@@ -34,7 +34,7 @@ from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Origin
 from zerostate.trace_analysis.incidents.measure.summaries import CELL, MESSAGE, Summary
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
-from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.facts import Fact
 
 FORMAT_VERSION: Final = 7

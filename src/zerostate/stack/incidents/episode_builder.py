@@ -18,13 +18,13 @@ from zerostate.trace_analysis.incidents.episodes.episode import (
     Episode,
     explain_symptoms,
 )
-from zerostate.trace_analysis.incidents.episodes.outlines import (
-    hanging_episode,
-    unfinished,
-)
 from zerostate.trace_analysis.incidents.episodes.revisions import (
     merge_releases,
     with_reasons,
+)
+from zerostate.trace_analysis.incidents.episodes.without_spans import (
+    hanging_episode,
+    unfinished,
 )
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, symptoms
 from zerostate.trace_analysis.incidents.measure.charges import Charges

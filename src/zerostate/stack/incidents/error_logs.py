@@ -16,7 +16,9 @@ from zerostate.stack.store.model.logs import StoredLog
 from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.episodes.episode import Episode, Example
-from zerostate.trace_analysis.incidents.episodes.outlines import episode_without_spans
+from zerostate.trace_analysis.incidents.episodes.without_spans import (
+    episode_without_spans,
+)
 from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Origin

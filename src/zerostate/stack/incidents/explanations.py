@@ -23,13 +23,13 @@ from zerostate.stack.incidents.volumes import Volumes
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
-from zerostate.trace_analysis.incidents.episodes.outlines import (
+from zerostate.trace_analysis.incidents.episodes.without_spans import (
     chart_of,
     chart_step_s,
     episode_without_spans,
 )
 from zerostate.trace_analysis.incidents.impact.windows import clusters, window_s
-from zerostate.trace_analysis.incidents.lifecycle.excuses import harmless_changes
+from zerostate.trace_analysis.incidents.lifecycle.harmless import harmless_changes
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.present import (
     latest_period,

@@ -8,7 +8,7 @@ import numpy as np
 
 from zerostate.stack.derived.presence import Presence
 from zerostate.trace_analysis.conventions import LOCAL_ENVIRONMENTS
-from zerostate.trace_analysis.incidents.detector.gaps import longest_usual_s
+from zerostate.trace_analysis.incidents.detector.silences import longest_usual_s
 from zerostate.trace_analysis.incidents.detector.traffic import is_production
 from zerostate.trace_analysis.incidents.holds.activity import Activity
 from zerostate.trace_analysis.incidents.holds.situation import PAST_S, PAST_STEP_S

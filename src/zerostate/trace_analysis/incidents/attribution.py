@@ -34,8 +34,8 @@ from zerostate.trace_analysis.incidents.measure.statistics import evidence, medi
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.search.blame import SuspectedCause, periods_of
 from zerostate.trace_analysis.incidents.search.cover import search
+from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause, periods_of
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     LONG_WAIT_S,

@@ -7,7 +7,7 @@ import pytest
 from kit.stack.recording import Recording
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import rules
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.facts import fact
 

@@ -11,18 +11,19 @@ from typing import Final, final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector import checks, silences, traffic_loss
+from zerostate.trace_analysis.conventions import NETWORK_CHECKS
+from zerostate.trace_analysis.incidents.detector import silences, traffic_loss
 from zerostate.trace_analysis.incidents.detector.alarms import (
     SignificantWindow,
     Test,
     significant_windows,
 )
+from zerostate.trace_analysis.incidents.detector.batch import StepBatch
 from zerostate.trace_analysis.incidents.detector.materiality import (
     Alarm,
     is_material,
     is_steady_growth,
 )
-from zerostate.trace_analysis.incidents.detector.period import StepBatch
 from zerostate.trace_analysis.incidents.detector.progress import (
     abnormal_of,
     follow,
@@ -48,12 +49,23 @@ from zerostate.trace_analysis.incidents.measure.tracks import (
     effects_at,
     min_rise,
     scale_of,
+    tracks_of,
 )
 from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.incidents.shared.decisions import requirement, rule
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    MIN_EVIDENCE,
+    MIN_FAILED_CHECKS,
+    QUIET_S,
+    STEP_S,
+)
 
 _BATCH_CELLS: Final = 20_000
 """Short tracks are first tested together, which takes a fraction of the time."""
+
+
+_ASSUMED_SUCCESSES: Final = 100
+"""Failed checks of a peer need no history. A recovery is judged against this many successes."""
 
 
 def _differences(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
@@ -97,7 +109,7 @@ class _Detector:
         self._observer = Observer(summary, effect)
         # Failures that another version did not recognise would seem new.
         self._obsolete_steps = batch.obsolete_steps if effect in OUTCOMES else ()
-        self._checks = checks.by_pool(summary, effect, batch.step_s)
+        self._checks = _checks_by_peer(summary, effect, batch.step_s)
         self._finer: defaultdict[int, list[Change]] = defaultdict(list)
         for change in batch.finer:
             if change.closed_s > batch.first_s and change.start_s < batch.until_s:
@@ -249,7 +261,7 @@ class _Detector:
         # Failures that an operator has accepted are the baseline.
         is_accepted = last is not None and last.progress.status is Status.ADOPTED
         if track in self._checks and not is_accepted:
-            failure = checks.first_failure(track, cells, self._checks[track], since_s)
+            failure = _failed_checks(track, cells, self._checks[track], since_s)
         test = self._test(track, since_s)
         if is_nested:
             test = test._replace(
@@ -361,3 +373,41 @@ def _known(cells: Array, track: Track) -> Array:
     return (
         cells.compress(cells["is_timed"] > 0) if track.effect is Effect.SLOW else cells
     )
+
+
+def _checks_by_peer(
+    summary: Summary, effect: Effect, step_s: int
+) -> dict[Track, list[int]]:
+    """Group the codes of the task network's check series by the peer that is checked.
+
+    The key is the track of all calls to that peer, so successful tasks prove a recovery too.
+    """
+    pools: dict[Track, list[int]] = {}
+    if effect is Effect.FAILING and step_s == STEP_S:
+        for code, series in enumerate(summary.series):
+            if series.operation in NETWORK_CHECKS and series.signal is Signal.CALL:
+                _, pool = tracks_of(series, effect)
+                pools.setdefault(pool, []).append(code)
+    return pools
+
+
+@rule
+def _failed_checks(
+    track: Track, cells: Array, codes: list[int], since_s: float
+) -> Alarm | None:
+    """Return an alarm for the first step from `since_s` on with enough recent failed checks.
+
+    `codes` identifies the series of the checks among the peer's `cells`.
+    """
+    steps_s = cells["start_s"] // STEP_S * STEP_S
+    has_failed = (cells["level"] >= HIT) & np.isin(cells["series"], codes)
+    for step_s in np.unique(steps_s[has_failed & (steps_s >= since_s)]).tolist():
+        is_recent = (steps_s > step_s - QUIET_S) & (steps_s <= step_s)
+        failed = cells[is_recent & has_failed]
+        if failed["count"].sum() >= MIN_FAILED_CHECKS:
+            baseline = np.zeros(1, CELL)
+            baseline["start_s"] = step_s - QUIET_S
+            baseline["count"] = baseline["weight"] = _ASSUMED_SUCCESSES
+            window = cells[is_recent]
+            return Alarm(track, STEP_S, MIN_EVIDENCE, window, failed, baseline)
+    return None

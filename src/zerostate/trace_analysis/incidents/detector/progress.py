@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.detector.batch import StepBatch
 from zerostate.trace_analysis.incidents.detector.materiality import Alarm
-from zerostate.trace_analysis.incidents.detector.period import StepBatch
 from zerostate.trace_analysis.incidents.detector.records import (
     IGNORED,
     Change,

@@ -10,7 +10,7 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.period import StepBatch
+from zerostate.trace_analysis.incidents.detector.batch import StepBatch
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array, by_start

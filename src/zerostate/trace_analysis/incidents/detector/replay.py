@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeAlias, final
 
+from zerostate.trace_analysis.incidents.detector.batch import StepBatch
 from zerostate.trace_analysis.incidents.detector.detection import advance
-from zerostate.trace_analysis.incidents.detector.period import StepBatch
 from zerostate.trace_analysis.incidents.detector.records import (
     CHECKPOINT_STEPS,
     Change,

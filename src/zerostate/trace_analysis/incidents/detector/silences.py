@@ -3,28 +3,62 @@
 Every unusual gap is a change. The package `holds` decides whether it is an outage.
 """
 
+import math
 from collections.abc import Iterator, Sequence
 from itertools import groupby
+from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.gaps import (
-    Gap,
-    may_be_missed_run,
-    may_be_silence,
-    missed_runs,
-    resumption,
-    steady_gap,
-)
-from zerostate.trace_analysis.incidents.detector.period import StepBatch
+from zerostate.trace_analysis.incidents.detector.batch import StepBatch
 from zerostate.trace_analysis.incidents.detector.progress import ended
-from zerostate.trace_analysis.incidents.detector.records import Change, Progress
+from zerostate.trace_analysis.incidents.detector.records import Change, Progress, Status
 from zerostate.trace_analysis.incidents.detector.traffic import silence_track
 from zerostate.trace_analysis.incidents.measure.spans import Array
-from zerostate.trace_analysis.incidents.measure.summaries import last_starts_s
+from zerostate.trace_analysis.incidents.measure.summaries import (
+    Flag,
+    has_flag,
+    last_starts_s,
+)
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.thresholds import LOOKBACK_STEPS, STEP_S
+
+RECENT_STEPS: Final = 12
+_LATEST_STEPS: Final = 3
+"""The rate before a gap is measured over this time, because it follows the hour of the day."""
+
+_DECLINE_SIGMAS: Final = 2
+"""The latest rate counts if it is this many standard deviations below the earlier one."""
+
+_MIN_QUIET_MISSED: Final = 60
+"""Where requests are rare, a few visitors make most of them, so a gap must lack more."""
+
+_PERIOD_STEPS: Final = 2, 24.5
+"""The periods of the jobs that a resolution watches. Several runs fit into its lookback."""
+
+_JOB_REGULARITY: Final = 3, 0.2
+_REQUEST_REGULARITY: Final = 5, 0.03
+"""The intervals that make an operation periodic, and their largest relative deviation.
+Requests and messages also arrive at random, so they need more proof than a job does."""
+
+_RESUMED_REQUESTS: Final = 5
+_RESUMED_RATIO: Final = 20
+"""A service is back once this many requests arrive at its usual rate divided by this ratio.
+A stray request, or an uptime check, does not end an outage."""
+
+
+class Gap(NamedTuple):
+    """A period without requests, after activity that lasted from `first_s` to `last_s`.
+
+    Requests usually come every `usual_s`, and the gap is unusual once it has lasted `wait_s`.
+    """
+
+    first_s: float
+    last_s: float
+    wait_s: float
+    usual_s: float
 
 
 def advance(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
@@ -134,3 +168,167 @@ def _change(track: Track, gap: Gap, step_s: int) -> Change:
         baseline_s=float(gap.last_s - gap.first_s),
         wait_s=gap.wait_s,
     )
+
+
+def may_be_silence(cells: Array, gaps_s: Array, step_s: int) -> Array:
+    """Return a mask of the cells that are followed by a possibly unusual gap in requests.
+
+    This is a cheap filter with false positives; `steady_gap` decides.
+    """
+    starts_s, counts = cells["start_s"], np.append(0, cells["count"].cumsum())
+    firsts = np.searchsorted(starts_s, starts_s - thresholds.BASELINE_STEPS * step_s)
+    requests = counts[1:] - counts[firsts]
+    # The baseline of `steady_gap` lies between these two, because it is aligned to steps.
+    inner = np.searchsorted(
+        starts_s, starts_s - (thresholds.BASELINE_STEPS - 2) * step_s
+    )
+    presence_s = np.maximum(
+        starts_s - starts_s[inner], thresholds.MIN_PRESENCE_STEPS * step_s / 2
+    )
+    waits_s = np.minimum(gaps_s, thresholds.MAX_WINDOW_STEPS * step_s)
+    return np.asarray(waits_s * requests >= thresholds.MIN_MISSED_SECONDS * presence_s)
+
+
+def may_be_missed_run(cells: Array, gaps_s: Array, step_s: int) -> Array:
+    """Return a mask of the cells after which a periodic job may have missed its runs.
+
+    This is a cheap filter with false positives; `missed_runs` decides.
+    """
+    is_run = np.append(True, gaps_s[:-1] > step_s)
+    runs = np.cumsum(is_run) - 1
+    intervals_s = np.append(
+        np.zeros(_JOB_REGULARITY[0]), np.diff(cells["start_s"][is_run])
+    )
+    latest_s = np.array([intervals_s[runs + at] for at in range(_JOB_REGULARITY[0])])
+    is_regular = latest_s.max(0) <= 2 * latest_s.min(0)
+    return np.asarray(is_regular & (latest_s[0] > 0) & (gaps_s > 2 * latest_s[-1]))
+
+
+def _is_silent(lasts_s: Array, silences: Sequence[Change]) -> Array:
+    """Return a mask of the times after which a gap is part of a known silence."""
+    is_silent = np.zeros(len(lasts_s), bool)
+    for each in silences:
+        # Coarser steps round the time of the last request differently.
+        is_silent |= (lasts_s >= each.start_s - 1) & (lasts_s < each.progress.end_s - 1)
+    return is_silent
+
+
+def steady_gap(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | None:
+    """Estimate how long a service may lack requests after its last one before that is unusual.
+
+    Earlier `silences` do not count as usual gaps. Return None if there is too little traffic to
+    tell.
+    """
+    last_s = float(last_starts_s(cells).max())
+    oldest_s = (last_s // step_s - thresholds.BASELINE_STEPS + 1) * step_s
+    cells = cells[cells["start_s"] >= oldest_s]
+    lasts_s = np.maximum.accumulate(last_starts_s(cells))
+    gaps_s = cells["start_s"][1:] - lasts_s[:-1]
+    is_silence = _is_silent(lasts_s[:-1], silences)
+    first_s = float(cells["start_s"][0])
+    steps, groups = np.unique(cells["start_s"] // step_s, return_inverse=True)
+    seconds = np.minimum(cells["count"], np.floor(cells["length_s"]) + 1)
+    seconds = np.minimum(np.bincount(groups, seconds), step_s)
+    presence_s = last_s - first_s - gaps_s[is_silence].sum()
+    usual_s = presence_s / seconds.sum()
+    # In the evening, the rate can fall a long way within a few coarse steps.
+    for count in (RECENT_STEPS,) if step_s == STEP_S else (RECENT_STEPS, _LATEST_STEPS):
+        is_recent = (steps + 1) * step_s > last_s - count * step_s
+        if step_s > STEP_S or not is_silence.any():
+            length_s = min(presence_s, count * step_s)
+            seen = seconds[is_recent].sum()
+            expected = length_s / usual_s if usual_s else 0.0
+            # Among a few requests, a lower rate is often chance, and would delay the alarm.
+            if step_s == STEP_S or seen < expected - _DECLINE_SIGMAS * expected**0.5:
+                usual_s = max(usual_s, length_s / seen)
+    wait_s = max(
+        _shortest_wait_s(usual_s, step_s),
+        thresholds.MIN_GAP_RATIO * longest_usual_s(gaps_s[~is_silence], usual_s),
+    )
+    is_brief = step_s > STEP_S and presence_s < wait_s
+    if is_brief or presence_s < thresholds.MIN_PRESENCE_STEPS * step_s:
+        relapsed = [
+            each
+            for each in silences
+            if (each.step_s, each.progress.status) == (step_s, Status.RECOVERED)
+            and each.progress.end_s > oldest_s
+        ]
+        if not relapsed:
+            return None
+        # A service that came back only briefly is judged by its rate before the outage.
+        usual_s = relapsed[-1].usual_gap_s
+        wait_s = _shortest_wait_s(usual_s, step_s)
+    if wait_s > thresholds.MAX_WINDOW_STEPS * step_s:
+        return None
+    return Gap(first_s, last_s, float(wait_s), float(usual_s))
+
+
+def longest_usual_s(gaps_s: Array, usual_s: float) -> float:
+    """Return the longest normal gap between requests.
+
+    One or two very long gaps are ignored, because they are probably undetected outages.
+    """
+    is_outlier = gaps_s >= max(
+        thresholds.MIN_GAP_S, thresholds.MIN_MISSED_SECONDS * usual_s
+    )
+    is_habit = np.count_nonzero(is_outlier) >= thresholds.MIN_AFFECTED
+    return float(gaps_s[is_habit | ~is_outlier].max(initial=0))
+
+
+def _shortest_wait_s(usual_s: float, step_s: int) -> float:
+    """Return the shortest gap that is unusual for requests that come every `usual_s`.
+
+    A gap that detection with shorter time steps can find is left to it.
+    """
+    if step_s == STEP_S:
+        return max(thresholds.MIN_GAP_S, thresholds.MIN_MISSED_SECONDS * usual_s)
+    finer_s = thresholds.RESOLUTIONS_S[thresholds.RESOLUTIONS_S.index(step_s) - 1]
+    return max(thresholds.MAX_WINDOW_STEPS * finer_s, _MIN_QUIET_MISSED * usual_s)
+
+
+def missed_runs(cells: Array, silences: Sequence[Change], step_s: int) -> Gap | None:
+    """Estimate when a periodic operation is overdue, or return None if it does not run regularly."""
+    lasts_s = np.maximum.accumulate(last_starts_s(cells))
+    pauses_s = np.append(np.inf, cells["start_s"][1:] - lasts_s[:-1])
+    is_run = pauses_s > step_s
+    follows_silence = _is_silent(np.append(0, lasts_s[:-1]), silences)[is_run]
+    runs_s = cells["start_s"][is_run]
+    if len(runs_s) <= _JOB_REGULARITY[0] or follows_silence[1:].all():
+        return None
+    intervals_s = np.diff(runs_s)[~follows_silence[1:]]
+    wait_s = thresholds.MISSED_PERIODS * float(intervals_s[-1])
+    is_job = has_flag(cells[-1:], Flag.IS_JOB).all()
+    if not is_job:
+        # A client that polls may skip some rounds without any harm.
+        wait_s = max(wait_s, thresholds.MAX_IDLE_S)
+    oldest_s = lasts_s[-1] + wait_s - (LOOKBACK_STEPS - 2) * step_s
+    count, tolerance = _JOB_REGULARITY if is_job else _REQUEST_REGULARITY
+    is_recent = (runs_s[:-1] >= oldest_s)[~follows_silence[1:]]
+    intervals_s = intervals_s[is_recent]
+    # The runs of a sampled job are missing by chance.
+    if len(intervals_s) < count or (cells["weight"] > cells["count"]).any():
+        return None
+    period_s = float(np.median(intervals_s))
+    is_regular = np.abs(intervals_s - period_s).max() <= tolerance * period_s + 1
+    if not (is_regular and _PERIOD_STEPS[0] <= period_s / step_s <= _PERIOD_STEPS[1]):
+        return None
+    return Gap(runs_s[-1] - count * period_s, float(lasts_s[-1]), wait_s, period_s)
+
+
+def resumption(silence: Change, cells: Array) -> tuple[float, float]:
+    """Return when requests resumed after a silence, and when enough had arrived to confirm it.
+
+    Both times are infinite if they have not resumed.
+    """
+    count = 1 if silence.track.series.operation else _RESUMED_REQUESTS
+    at = np.repeat(np.arange(len(cells)), np.minimum(cells["count"], count))
+    firsts, lasts = at[: max(0, len(at) - count + 1)], at[count - 1 :]
+    limit_s = min(
+        count * _RESUMED_RATIO * silence.usual_gap_s,
+        thresholds.BASELINE_STEPS * silence.step_s,
+    )
+    starts_s = cells["start_s"]
+    found = np.flatnonzero(starts_s[lasts] - starts_s[firsts] <= limit_s)
+    if not len(found):
+        return math.inf, math.inf
+    return float(starts_s[firsts[found[0]]]), float(starts_s[lasts[found[0]]])

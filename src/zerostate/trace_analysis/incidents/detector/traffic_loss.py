@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.period import StepBatch
+from zerostate.trace_analysis.incidents.detector.batch import StepBatch
 from zerostate.trace_analysis.incidents.detector.progress import ended
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress
 from zerostate.trace_analysis.incidents.detector.traffic import totals

@@ -6,7 +6,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES
-from zerostate.trace_analysis.incidents.search.blame import PLACES, Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import Fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (

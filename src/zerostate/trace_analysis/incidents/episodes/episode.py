@@ -17,9 +17,6 @@ from zerostate.trace_analysis.incidents.episodes.mechanisms import (
     describe_silence,
     explain,
 )
-from zerostate.trace_analysis.incidents.episodes.task_examples import (
-    illustrating_symptom,
-)
 from zerostate.trace_analysis.incidents.grouping.affected import (
     Affected,
     Fault,
@@ -30,6 +27,7 @@ from zerostate.trace_analysis.incidents.grouping.affected import (
 from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
 from zerostate.trace_analysis.incidents.grouping.groups import groups_of
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
+from zerostate.trace_analysis.incidents.impact import network_faults
 from zerostate.trace_analysis.incidents.impact.losses import (
     Loss,
     per_request,
@@ -37,6 +35,7 @@ from zerostate.trace_analysis.incidents.impact.losses import (
 )
 from zerostate.trace_analysis.incidents.impact.sentences import describe
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, label_of
+from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.saturation import Meters
 from zerostate.trace_analysis.incidents.measure.scales import WAIT
@@ -54,10 +53,11 @@ from zerostate.trace_analysis.incidents.measure.tracks import (
     Track,
 )
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.search.blame import Mechanism, periods_of
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism, periods_of
 from zerostate.trace_analysis.incidents.shared.facts import Fact, Statement
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
+    BASELINE_S,
     CERTAIN_SHARE,
     LONG_WAIT_S,
     ONSET_S,
@@ -273,7 +273,7 @@ def _episode(
     alarm_s = max(
         min(each.alarm_s for each in (change, *changes)), start_s // STEP_S * STEP_S
     )
-    shown = illustrating_symptom(timeline, fault)
+    shown = _illustrating_symptom(timeline, fault)
     return Episode(
         hold_rule=group.hold_rule,
         is_minor=all(each.is_minor for each in own),
@@ -413,3 +413,28 @@ def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[
                 kind = shared
             causes.setdefault(name, Cause(name, kind, evidence))
     return list(causes.values())[:MAX_CAUSES]
+
+
+def _illustrating_symptom(timeline: Timeline, fault: Fault) -> Symptom:
+    """Return the symptom from which examples are taken, preferring tasks to a peer's health checks.
+
+    Checks detect most faults, because a faulty executor soon gets no more tasks. The few
+    tasks that it lost need not amount to a symptom.
+    """
+    party, main, symptoms, start_s, end_s = fault
+    is_probe = main.series.operation in (*network_tasks.CHECKS, *network_tasks.HINTS)
+    if not (is_probe and network_faults.is_of_network(timeline, main)):
+        return main
+    of_tasks = {"operation": network_tasks.TASK, "server": party}
+    calls = rows_of(timeline, main.series, start_s - BASELINE_S, end_s, **of_tasks)
+    is_earlier = calls["start_s"] + calls["request_time_s"] < start_s - ONSET_S
+    lost = calls[calls["failed"] & ~is_earlier]
+    if len(lost):
+        return replace(main, rows=lost, baseline=calls[~calls["failed"] & is_earlier])
+    harmed = (
+        each
+        for each in symptoms
+        if each.series.operation == network_tasks.TASK
+        and each.effect is not Effect.SILENT
+    )
+    return next(harmed, main)

@@ -24,7 +24,7 @@ from zerostate.trace_analysis.incidents.measure.charges import (
 from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.search.blame import PLACES, Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.shared.facts import (
     Fact,
     Statement,

@@ -16,7 +16,7 @@ from zerostate.trace_analysis.incidents.episodes.episode import (
     Episode,
 )
 from zerostate.trace_analysis.incidents.reasons.exceptions import is_response
-from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import Fact
 from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S

@@ -13,7 +13,7 @@ from zerostate.trace_analysis.incidents.impact.network_faults import (
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS
-from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,

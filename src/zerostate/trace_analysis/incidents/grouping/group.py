@@ -11,7 +11,7 @@ from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, makes_mo
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.search.blame import (
+from zerostate.trace_analysis.incidents.search.suspect import (
     PLACES,
     Mechanism,
     SuspectedCause,

@@ -23,8 +23,8 @@ from zerostate.trace_analysis.incidents.measure.saturation import Meters
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES
-from zerostate.trace_analysis.incidents.search.blame import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.search.cover import search
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,

@@ -20,7 +20,7 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (

@@ -5,7 +5,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.scales import LEVELS_PER_OCTAVE
 from zerostate.trace_analysis.incidents.measure.statistics import quantile

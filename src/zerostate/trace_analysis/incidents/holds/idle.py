@@ -12,7 +12,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import totals
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.holds.situation import PAST_STEP_S, Situation
 from zerostate.trace_analysis.incidents.holds.surroundings import cells_of
 from zerostate.trace_analysis.incidents.measure.charges import Series

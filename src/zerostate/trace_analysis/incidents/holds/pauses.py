@@ -5,7 +5,7 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.activity import LONG_S, Forecast, Interval
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.holds.situation import (
     LULL_S,
     PAST_S,

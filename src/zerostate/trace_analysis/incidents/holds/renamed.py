@@ -6,7 +6,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import Traffic, totals
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.tracks import Track
 from zerostate.trace_analysis.incidents.shared.decisions import rule

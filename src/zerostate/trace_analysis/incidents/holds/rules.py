@@ -16,7 +16,7 @@ from zerostate.trace_analysis.incidents.holds import (
     unused,
     waits,
 )
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, limited
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, limited
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
 from zerostate.trace_analysis.incidents.shared.facts import define

@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.gaps import RECENT_STEPS
 from zerostate.trace_analysis.incidents.detector.records import Change
+from zerostate.trace_analysis.incidents.detector.silences import RECENT_STEPS
 from zerostate.trace_analysis.incidents.detector.traffic import (
     Traffic,
     is_production,

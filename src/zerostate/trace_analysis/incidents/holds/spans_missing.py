@@ -4,7 +4,7 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import is_probe
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.holds.surroundings import Surroundings
 from zerostate.trace_analysis.incidents.measure.charges import Signal

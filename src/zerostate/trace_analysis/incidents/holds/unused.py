@@ -3,7 +3,7 @@
 from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.shared.decisions import rule

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.statistics import quantile

@@ -10,7 +10,9 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
-from zerostate.trace_analysis.incidents.episodes.outlines import episode_without_spans
+from zerostate.trace_analysis.incidents.episodes.without_spans import (
+    episode_without_spans,
+)
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.decisions import rule

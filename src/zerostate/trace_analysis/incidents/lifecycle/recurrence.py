@@ -17,7 +17,7 @@ from zerostate.trace_analysis.incidents.lifecycle.incident import (
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
 from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES, Effect
-from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (

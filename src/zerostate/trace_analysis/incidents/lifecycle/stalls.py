@@ -8,7 +8,7 @@ import numpy as np
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS
-from zerostate.trace_analysis.incidents.search.blame import PLACES, Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import define
 from zerostate.trace_analysis.incidents.shared.thresholds import (

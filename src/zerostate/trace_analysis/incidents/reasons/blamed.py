@@ -10,7 +10,7 @@ from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS
 from zerostate.trace_analysis.incidents.measure.timeline import field_of
 from zerostate.trace_analysis.incidents.reasons.case import Case, literal
-from zerostate.trace_analysis.incidents.search.blame import PLACES, Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import fact
 

@@ -24,7 +24,7 @@ from zerostate.trace_analysis.incidents.reasons.samples import (
     longest_sample,
     sample_of,
 )
-from zerostate.trace_analysis.incidents.search.blame import SuspectedCause
+from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,

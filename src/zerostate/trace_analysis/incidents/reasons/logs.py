@@ -20,7 +20,7 @@ from zerostate.trace_analysis.incidents.reasons.exceptions import (
     MAX_MESSAGE_CHARS,
     exception_text,
 )
-from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import fact, shorten_error
 from zerostate.trace_analysis.incidents.shared.thresholds import (

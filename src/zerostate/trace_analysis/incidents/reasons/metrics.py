@@ -17,7 +17,7 @@ from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.search.blame import Mechanism, saturations
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism, saturations
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (

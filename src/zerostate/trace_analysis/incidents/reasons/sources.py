@@ -3,13 +3,17 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from zerostate.trace_analysis.incidents.detector.records import Reason
+from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.impact.network_descriptions import (
+    failure_behind,
+)
 from zerostate.trace_analysis.incidents.impact.network_faults import is_of_network
 from zerostate.trace_analysis.incidents.measure.saturation import EXPORT_INTERVAL_S
 from zerostate.trace_analysis.incidents.reasons.attributes import shared_value
 from zerostate.trace_analysis.incidents.reasons.blamed import blamed_value
 from zerostate.trace_analysis.incidents.reasons.blockers import blocking_call
-from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.reasons.case import Case, literal
 from zerostate.trace_analysis.incidents.reasons.dependencies import (
     named_dependency,
     status_message,
@@ -19,7 +23,6 @@ from zerostate.trace_analysis.incidents.reasons.lines import slower_line
 from zerostate.trace_analysis.incidents.reasons.logs import new_message, operator_action
 from zerostate.trace_analysis.incidents.reasons.metrics import saturated_resources
 from zerostate.trace_analysis.incidents.reasons.paths import unfinished_path
-from zerostate.trace_analysis.incidents.reasons.peers import recorded_fault
 from zerostate.trace_analysis.incidents.reasons.redeliveries import poison_message
 from zerostate.trace_analysis.incidents.reasons.restarts import crash_loop
 from zerostate.trace_analysis.incidents.reasons.retries import retry_storm
@@ -29,6 +32,8 @@ from zerostate.trace_analysis.incidents.reasons.surges import (
     surge,
 )
 from zerostate.trace_analysis.incidents.reasons.tables import slow_table
+from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import BASELINE_S, ONSET_S
 
 MAX_REASONS: Final = 6
@@ -58,7 +63,7 @@ def reasons_of(case: Case) -> list[Reason]:
     found: dict[str, Reason] = {}
     # The attributes of the network's spans describe tasks, which are not at fault.
     is_network = is_of_network(case.timeline, case.main)
-    for source in (recorded_fault,) if is_network else SOURCES:
+    for source in (_recorded_fault,) if is_network else SOURCES:
         for reason in source(case):
             found.setdefault(reason.kind, _with_period(case, reason))
     if error := found.get("exception") or found.get("log") or status_message(case):
@@ -79,3 +84,16 @@ def _with_period(case: Case, reason: Reason) -> Reason:
     if reason.query.signal == "metrics":
         period_s = start_s - BASELINE_S, end_s + EXPORT_INTERVAL_S
     return reason._replace(query=reason.query._replace(period_s=period_s))
+
+
+@rule
+def _recorded_fault(case: Case) -> Iterator[Reason]:
+    if failure := failure_behind(case.timeline, case.suspect.server, case.symptoms):
+        key = conventions.NETWORK_KEYS["code"]
+        yield Reason(
+            "peer",
+            fact("peer", message=failure.message),
+            fact("of_failures", hits=failure.hits, size=failure.size),
+            Query("traces", f"{{ span.{key} = {literal(failure.code)} }}"),
+            is_stated=True,
+        )

@@ -24,14 +24,14 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.search.blame import (
+from zerostate.trace_analysis.incidents.search.places import place_of_caller
+from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.search.suspect import (
     Mechanism,
     SuspectedCause,
     periods_of,
     saturations,
 )
-from zerostate.trace_analysis.incidents.search.places import place_of_caller
-from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,

@@ -21,9 +21,9 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.search.blame import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.search.releases import release
 from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,

@@ -14,16 +14,16 @@ from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.search.blame import (
+from zerostate.trace_analysis.incidents.search.origins import confined
+from zerostate.trace_analysis.incidents.search.releases import release
+from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.search.suspect import (
     PLACES,
     Mechanism,
     SuspectedCause,
     periods_of,
     saturations,
 )
-from zerostate.trace_analysis.incidents.search.origins import confined
-from zerostate.trace_analysis.incidents.search.releases import release
-from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import listed
 from zerostate.trace_analysis.incidents.shared.thresholds import (

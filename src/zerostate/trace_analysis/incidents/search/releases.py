@@ -13,9 +13,9 @@ from zerostate.trace_analysis.incidents.impact.symptoms import (
     makes_more_calls,
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
-from zerostate.trace_analysis.incidents.search.blame import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.search.origins import confined
 from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,

@@ -7,7 +7,7 @@ from typing import Final
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.search.blame import PLACES, Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.shared.facts import shorten
 
 _RELEASE: Final = "Review what this release changed, and consider rolling it back."

@@ -12,7 +12,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents.detector.records import Reason, Status
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.search.blame import PLACES, Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.shared.facts import Fact, Statement, fact
 from zerostate.trace_analysis.incidents.wording.advice import advice_for
 from zerostate.trace_analysis.incidents.wording.narration import (

@@ -14,13 +14,13 @@ from typing import Final, NamedTuple, SupportsFloat
 import numpy as np
 
 from zerostate._base.redaction.messages import without_secrets
-from zerostate.trace_analysis.incidents.detector.gaps import Gap
 from zerostate.trace_analysis.incidents.detector.materiality import Alarm
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Reason
+from zerostate.trace_analysis.incidents.detector.silences import Gap
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.grouping.group import Group
 from zerostate.trace_analysis.incidents.grouping.harm import Harm
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
@@ -31,8 +31,8 @@ from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.tracks import Track
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.search.blame import SuspectedCause
 from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import Consultation
 from zerostate.trace_analysis.incidents.shared.facts import Fact
 

@@ -19,7 +19,7 @@ from zerostate.trace_analysis.incidents.lifecycle.incident import (
 )
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES, Effect
-from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.facts import (
     Fact,
     Statement,

@@ -7,7 +7,7 @@ from zerostate.trace_analysis.incidents.detector.records import Status
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect, Track
-from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 
 MAX_TITLE_CHARS: Final = 80

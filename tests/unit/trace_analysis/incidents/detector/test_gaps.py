@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from kit.stack.recording import Recording
-from zerostate.trace_analysis.incidents.detector.gaps import steady_gap
+from zerostate.trace_analysis.incidents.detector.silences import steady_gap
 
 
 def _gap_after(intervals_s, step_s):

@@ -5,7 +5,7 @@ import pytest
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
 from zerostate.trace_analysis.incidents.episodes.episode import Cause, Episode
 from zerostate.trace_analysis.incidents.episodes.revisions import merge_releases
-from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S
 
 _RELEASE_S = 1_000

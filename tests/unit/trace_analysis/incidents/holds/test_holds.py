@@ -9,7 +9,7 @@ from kit.stack.recording import Recording, gauge, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import rules
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.facts import define
 from zerostate.trace_analysis.incidents.shared.templates import TEMPLATES

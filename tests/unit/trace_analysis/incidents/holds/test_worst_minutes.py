@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, limited
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, limited
 from zerostate.trace_analysis.incidents.measure.summaries import CELL
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 

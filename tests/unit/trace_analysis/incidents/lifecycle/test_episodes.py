@@ -14,7 +14,9 @@ from zerostate.trace_analysis.incidents.detector.records import (
     Query,
     Reason,
 )
-from zerostate.trace_analysis.incidents.episodes.outlines import episode_without_spans
+from zerostate.trace_analysis.incidents.episodes.without_spans import (
+    episode_without_spans,
+)
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.remainders import unexplained
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal

@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress, Status
-from zerostate.trace_analysis.incidents.episodes.outlines import episode_without_spans
+from zerostate.trace_analysis.incidents.episodes.without_spans import (
+    episode_without_spans,
+)
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track

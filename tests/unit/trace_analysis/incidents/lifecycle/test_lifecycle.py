@@ -10,7 +10,9 @@ from zerostate.trace_analysis.incidents.detector.records import (
     Progress,
     Status,
 )
-from zerostate.trace_analysis.incidents.episodes.outlines import episode_without_spans
+from zerostate.trace_analysis.incidents.episodes.without_spans import (
+    episode_without_spans,
+)
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Round
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal

@@ -10,7 +10,7 @@ from zerostate.trace_analysis.incidents.episodes.episode import Cause, Episode, 
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
-from zerostate.trace_analysis.incidents.search.blame import Mechanism
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.wording.titles import MAX_TITLE_CHARS, title_of
 
 

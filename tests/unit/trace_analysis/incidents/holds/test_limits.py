@@ -9,7 +9,7 @@ from kit.stack.recording import JOBS, Recording, gauge, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds import retired, rules
-from zerostate.trace_analysis.incidents.holds.harm import BoundedHold, Stop
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 
 

@@ -27,7 +27,7 @@ _REASONS: Final = {
         " examined again while it lasts.",
     ),
 }
-"""The results of `harmless.excuse_of`. The last is for changes without any symptom."""
+"""The results of `hold_rule_of`. The last is for changes without any symptom."""
 
 
 @rule

@@ -24,7 +24,7 @@ from zerostate.trace_analysis.incidents.measure.tracks import (
     Track,
 )
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.search.blame import SuspectedCause, periods_of
+from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause, periods_of
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
