@@ -22,7 +22,7 @@ def _timed(times_s, values):
 def _alarms(cells, test=_SLOW, tracks=None):
     tracks = np.zeros(len(cells), np.int64) if tracks is None else tracks
     steps = (cells["start_s"] // 10).astype(np.int64)
-    return list(subject.alarms(tracks, steps, cells, test))
+    return list(subject.significant_windows(tracks, steps, cells, test))
 
 
 def _alarm_steps(steps, test=_FAILING):
