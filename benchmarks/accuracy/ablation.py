@@ -1,7 +1,8 @@
 """The search for a recording or scenario that gets worse when a rule is disabled.
 
 A survey first runs every case once, and records which rules decide in it. Each rule is
-then disabled, and only those cases are repeated, the cheapest first.
+then disabled, and only those cases are repeated: first the tests of the rule's own
+package, which are the likeliest to fail, and then the others, each by increasing cost.
 """
 
 import json
@@ -61,7 +62,8 @@ def _judge(name: str, cases: Sequence[Case], surveys: dict[str, _Survey]) -> Ver
     disabled = _never_deciding(RULES[name])
     if disabled is None:
         return Verdict(name, True, "cannot be disabled, because its result is required")
-    for case in cases:
+    package = f"/{name.partition('.')[0]}/"
+    for case in sorted(cases, key=lambda case: package not in case.name):
         with _replaced(RULES[name], disabled):
             figures = case.run()
         # The second run rules out a case that has become worse for another reason.
