@@ -1,4 +1,4 @@
-"""The subsystems that explain why one set of traces is worse than another."""
+"""The search for what makes one set of traces slower, or fail more often, than another."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -225,7 +225,7 @@ def _tests(now: Timeline, before: Timeline) -> Iterator[_Test]:
 def _symptoms(
     now: Timeline, before: Timeline
 ) -> Iterator[tuple[Symptom, float, float]]:
-    """Yield the symptoms that distinguish `now` from `before`, with their scores and evidence.
+    """Yield the slow or failed calls and code that distinguish `now` from `before`, with scores.
 
     Operations that use the same subsystem are also tested together, so a rare one can qualify.
     """

@@ -1,8 +1,8 @@
-"""The test that opens a change: whether recent steps differ from the healthy past.
+"""The statistical test of whether recent requests are slower, or fail more, than earlier ones.
 
-For each step, the windows that end with it are compared with the steps before them, at every
-level that is far above the usual value. The test is a likelihood ratio of two proportions,
-so it assumes no distribution and needs more evidence where the baseline is short.
+At each time step, windows of the last 1 to 12 steps are compared with the steps before them,
+for every histogram bucket that is far above the usual value. The test is a likelihood ratio of
+two proportions, so it assumes no distribution, and needs more evidence if the history is short.
 """
 
 from collections.abc import Iterator
@@ -21,9 +21,10 @@ from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED
 
 
 class SignificantWindow(NamedTuple):
-    """A significant difference between a recent window of observations and its baseline.
+    """A recent time window with significantly more high values than the time before it.
 
-    The slices select their histogram cells, and `level` is the lowest abnormal bucket.
+    `window` and `baseline` select the histogram rows of the two times, and `level` is the
+    lowest bucket that counts as high.
     """
 
     window: slice
@@ -33,7 +34,7 @@ class SignificantWindow(NamedTuple):
 
 
 class Test(NamedTuple):
-    """The parameters of the test.
+    """The settings of the significance test: what is abnormal, and how much its share must rise.
 
     Attributes:
         first_step: Only the steps from this one on can raise an alarm.
@@ -49,12 +50,11 @@ class Test(NamedTuple):
 def significant_windows(
     tracks: Array, steps: Array, cells: Array, test: Test
 ) -> Iterator[SignificantWindow]:
-    """Yield an alarm for each window of time steps that differs significantly from its past.
+    """Yield each time window whose values differ significantly from those before it.
 
-    The histogram `cells` must be sorted by track and step. Within a step, the strongest alarm is
-    first.
-
-    An alarm depends only on its own and earlier steps, so later data never withdraws it.
+    `cells` are histogram rows, sorted by `tracks` (which separates independent tests) and then
+    by `steps`. Among windows that end together, the most significant is first. A result never
+    depends on later steps, so new data cannot withdraw it.
     """
     if not len(cells):
         return
@@ -195,9 +195,10 @@ class _Histograms:
         return np.asarray(MIN_AFFECTED * np.maximum(excess, 0))
 
     def has_bursts(self, first: int, column: int, share: float) -> bool:
-        """Return whether the baseline has repeated bursts of values in the bucket `column` or above.
+        """Return whether bursts of high values had already occurred repeatedly before a window.
 
-        A new burst is then normal, as with garbage collections.
+        A new burst is then normal, as with garbage collections. Values are high from the bucket
+        `column` up.
         """
         counts, weights = (
             np.diff(totals[self.baselines[first] : first + 1], axis=0)

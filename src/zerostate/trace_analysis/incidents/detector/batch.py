@@ -1,4 +1,4 @@
-"""The steps that detection evaluates together, with their summaries."""
+"""The time range that one pass of detection evaluates."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -13,7 +13,9 @@ from zerostate.trace_analysis.incidents.shared.thresholds import LOOKBACK_STEPS
 
 @dataclass(frozen=True, kw_only=True)
 class StepBatch:
-    """The steps of one resolution from `since_s`, a step's start, until `until_s`.
+    """Consecutive time steps of one length, such as 10 s, that detection evaluates in one pass.
+
+    They run from `since_s`, the start of a step, until `until_s`.
 
     Attributes:
         finer: The changes that finer resolutions found. Their steps are skipped.
@@ -37,7 +39,7 @@ class StepBatch:
 
     @cached_property
     def summary(self) -> Summary:
-        """The cells from `first_s` on."""
+        """The histograms of these steps, and of the earlier ones with which they are compared."""
         summary = self.history.summary(self.step_s, self.first_s, self.until_s)
         return summary.since(self.first_s, self.until_s)
 

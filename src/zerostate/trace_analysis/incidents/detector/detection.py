@@ -1,6 +1,7 @@
-"""Detection of the periods in which a track differs from its healthy past.
+"""The detection of times at which latency, failures or traffic differ from their healthy past.
 
-The result depends only on the summaries, and not on how time is divided among the calls.
+Each such time is recorded as a `Change`. The result depends only on the stored histograms, and
+not on how they are divided into batches.
 """
 
 import math
@@ -69,7 +70,7 @@ _ASSUMED_SUCCESSES: Final = 100
 
 
 def _differences(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
-    """Update and open the changes in which unusually many observations are slow, failed or the like."""
+    """Detect and update the changes in which unusually many requests are slow, fail or hang."""
     effects = effects_at(batch.step_s)
     result, by_effect = [], defaultdict(list)
     for change in changes:
@@ -91,7 +92,7 @@ SYMPTOMS: Final[Sequence[Callable[[Sequence[Change], StepBatch], list[Change]]]]
 
 
 def advance(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
-    """Run detection over one more period, and return the updated and the newly found changes."""
+    """Run detection over further time steps, and return the updated and the newly found changes."""
     past = [each for each in changes if each.closed_s <= batch.first_s]
     recent = [each for each in changes if each.closed_s > batch.first_s]
     for symptom in SYMPTOMS:
@@ -102,7 +103,7 @@ def advance(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
 
 @final
 class _Detector:
-    """The detection of one effect in one period."""
+    """The detection of one kind of problem, such as slowness or failures, in a batch of time steps."""
 
     def __init__(self, summary: Summary, effect: Effect, batch: StepBatch) -> None:
         self._batch, self._series = batch, summary.series
@@ -134,7 +135,7 @@ class _Detector:
             yield from own
 
     def _cells(self, track: Track) -> Array:
-        """Return a track's observations, except during changes already found with shorter time steps."""
+        """Return the histogram rows to test, without times that shorter steps already found abnormal."""
         cells, step_s = self._observer.of(track), self._batch.step_s
         members = self._observer.members.get(track, ())
         if not (codes := [code for code in members if code in self._finer]):
@@ -150,7 +151,7 @@ class _Detector:
         return cells.compress(~is_covered)
 
     def _comparable(self, cells: Array, track: Track) -> Array:
-        """Return the observations that can be evidence of a new change."""
+        """Drop the histogram rows that cannot be compared, such as those from an older version."""
         if self._obsolete_steps:
             cells = cells[~np.isin(self._steps(cells), self._obsolete_steps)]
         return _known(cells, track)
@@ -167,7 +168,10 @@ class _Detector:
         return np.asarray(cells["start_s"] // self._batch.step_s, np.int64)
 
     def _significant_tracks(self, tracks: Sequence[Track]) -> Iterator[Track]:
-        """Yield the tracks with a statistically significant difference, even one too small to matter."""
+        """Yield the tracks that differ significantly from their past, even if too little to matter.
+
+        A track is one thing that is tested, such as the latency of one route's queries.
+        """
         by_test = defaultdict(list)
         for track in tracks:
             by_test[self._test(track, self._batch.since_s)].append(track)
@@ -187,9 +191,9 @@ class _Detector:
                     pending, parts, size = [], [], 0
 
     def _nested(self, outer: Sequence[Change], known: Sequence[Change]) -> list[Change]:
-        """Find the slowdowns that are several times worse than the one in which they begin.
+        """Detect a severe slowdown that begins while a milder one is still going on.
 
-        The baseline of an open change is frozen, so it would absorb any later fault.
+        The milder one is compared with the time before it, so it would absorb any later fault.
         """
         last = outer[-1] if outer else None
         if (
@@ -203,7 +207,7 @@ class _Detector:
     def _scan(
         self, track: Track, changes: list[Change], outer: Sequence[Change] = ()
     ) -> list[Change]:
-        """Update a track's open change with this period's data, and detect any changes after it ends."""
+        """Extend or close the ongoing change of one track, and detect any new changes after it."""
         cells = self._cells(track)
         while True:
             if changes and changes[-1].is_open:
@@ -296,10 +300,10 @@ class _Detector:
         return failure and open_change(failure, (HIT, {}), self._series, earliest_s)
 
     def _after(self, last: Change, cells: Array, steps: Array) -> tuple[Array, Array]:
-        """Return the cells and steps in which to look for a new change after `last` has recovered.
+        """Return the histogram rows and their steps in which to seek the change after `last`.
 
-        The baseline saved with `last` replaces everything up to its end, so its fault does not
-        count as normal.
+        The healthy history that was saved with `last` replaces everything up to its end, so
+        that its fault does not count as normal.
         """
         step = int(last.progress.last_s // last.step_s)
         is_later = steps > step
@@ -369,7 +373,7 @@ class _Detector:
 
 
 def _known(cells: Array, track: Track) -> Array:
-    """Drop observations without a duration, such as unconsumed messages, if slowness is tested."""
+    """Drop histogram rows without a duration, such as unconsumed messages, if latency is tested."""
     return (
         cells.compress(cells["is_timed"] > 0) if track.effect is Effect.SLOW else cells
     )
@@ -378,9 +382,9 @@ def _known(cells: Array, track: Track) -> Array:
 def _checks_by_peer(
     summary: Summary, effect: Effect, step_s: int
 ) -> dict[Track, list[int]]:
-    """Group the codes of the task network's check series by the peer that is checked.
+    """Group the series of the task network's health checks by the peer that is checked.
 
-    The key is the track of all calls to that peer, so successful tasks prove a recovery too.
+    The key stands for all calls to that peer, so successful tasks prove a recovery too.
     """
     pools: dict[Track, list[int]] = {}
     if effect is Effect.FAILING and step_s == STEP_S:
@@ -395,9 +399,10 @@ def _checks_by_peer(
 def _failed_checks(
     track: Track, cells: Array, codes: list[int], since_s: float
 ) -> Alarm | None:
-    """Return an alarm for the first step from `since_s` on with enough recent failed checks.
+    """Return an alarm for the first time from `since_s` on at which a peer kept failing checks.
 
-    `codes` identifies the series of the checks among the peer's `cells`.
+    No history is needed, because a healthy peer passes every check. `cells` are the histogram
+    rows of all calls to the peer, and `codes` identifies the checks among them.
     """
     steps_s = cells["start_s"] // STEP_S * STEP_S
     has_failed = (cells["level"] >= HIT) & np.isin(cells["series"], codes)

@@ -57,6 +57,7 @@ class Alarm(NamedTuple):
 
 @rule
 def is_material(alarm: Alarm) -> bool:
+    """Return whether a significant anomaly is large and lasting enough to be reported."""
     effect = alarm.track.effect
     if not _persists(alarm):
         return False
@@ -80,7 +81,7 @@ def is_material(alarm: Alarm) -> bool:
 
 @rule
 def is_steady_growth(alarm: Alarm) -> bool:
-    """Return whether a slowdown merely continues a rise that lasts through its baseline."""
+    """Return whether a slowdown only continues a gradual rise in latency, and so is no new fault."""
     baseline = alarm.baseline
     if len(baseline) < _GROWTH_PARTS:
         return False
@@ -101,6 +102,7 @@ def _median(cells: Array, name: str) -> float:
 
 @requirement
 def _persists(alarm: Alarm) -> bool:
+    """Return whether abnormal requests occurred over some time, rather than in one brief pause."""
     cells, step_s = alarm.abnormal, alarm.step_s
     if step_s == STEP_S:
         starts_s = np.floor(cells["start_s"])
@@ -124,7 +126,7 @@ def _persists(alarm: Alarm) -> bool:
 
 
 def _lengths_s(alarm: Alarm) -> tuple[float, float]:
-    """Return the durations of the window and of its baseline."""
+    """Return the durations of an anomaly and of the healthy time with which it is compared."""
     window, baseline = alarm.window, alarm.baseline
     first_s = window["start_s"][0] // alarm.step_s * alarm.step_s
     last_s = last_starts_s(window).max()
@@ -211,6 +213,7 @@ def _displaces_successes(alarm: Alarm, series: int | None = None) -> bool:
 
 @requirement
 def _is_noticeable(alarm: Alarm) -> bool:
+    """Return whether a delay is long enough for a user to notice, or adds up to much lost time."""
     slow, usual = alarm.abnormal, alarm.baseline
     now_s, usual_s = (_median(each, "request_time_s") for each in (slow, usual))
     if now_s < usual_s * thresholds.MIN_REQUEST_SLOWDOWN:
@@ -255,7 +258,7 @@ def _is_within_tail(alarm: Alarm) -> bool:
 
 @rule
 def _is_concentrated(cells: Array, limit_s: float, step_s: int) -> bool:
-    """Return whether durations above `limit_s` occur only during part of the baseline.
+    """Return whether durations above `limit_s` occur only during part of the supposedly healthy time.
 
     A natural long tail appears in every busy step, so these indicate an earlier, undetected
     slowdown.

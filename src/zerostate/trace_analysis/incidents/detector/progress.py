@@ -1,4 +1,4 @@
-"""The start of a change and its progress until it ends, both found with cumulative sums."""
+"""The estimation of when a detected slowdown or outage started and ended, by cumulative sums."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -69,7 +69,11 @@ def ended(
     batch: StepBatch,
     adopted_s: float = math.inf,
 ) -> Change:
-    """Close a change of missing requests if, by the period's end, it recovered or became normal."""
+    """Close a silence or a drop in traffic if requests have resumed, or it was accepted as normal.
+
+    Requests resumed at `resumed_s`, which was certain at `proven_s`. The change stays open if
+    that lies after the steps in `batch`.
+    """
     known_s = min(proven_s, adopted_s, acceptance_s(change, batch.accepted))
     if known_s >= batch.until_s:
         return change
@@ -85,7 +89,7 @@ def open_change(
     series: Sequence[Series],
     earliest_s: float,
 ) -> Change:
-    """Return the change that an alarm reveals. It starts after `earliest_s`."""
+    """Create the record of a new anomaly, with its likeliest start after `earliest_s`."""
     track, step_s, _, window, abnormal, baseline, _ = alarm
     level, exceptions = limits
     cells = concatenate([baseline, window])
@@ -192,7 +196,7 @@ def _frozen(cells: Array, named: list[int]) -> bytes:
 
 
 def _with_hits(progress: Progress, hits: Array) -> Progress:
-    """Add newly observed abnormal cells to the end time and the counts of a change's progress."""
+    """Update the end time and the counts of an ongoing change with newly seen abnormal requests."""
     weights, last_s = hits["weight"].astype(float), last_starts_s(hits)
     is_timed = (hits["is_timed"] > 0) & (hits["level"] < MAX_LEVEL)
     return progress._replace(
@@ -286,7 +290,7 @@ def follow(change: Change, cells: Array, batch: StepBatch) -> list[Change]:
 
 
 def _can_show_health(change: Change, cells: Array) -> Array:
-    """Return a mask of the observations that can prove a recovery.
+    """Return a mask of the histogram rows whose requests can prove that a fault has ended.
 
     After failures, rejected requests (such as HTTP 401) cannot, unless rejections were the norm
     before.
@@ -300,7 +304,7 @@ def _can_show_health(change: Change, cells: Array) -> Array:
 
 
 def _worsening(change: Change, cells: Array, is_abnormal: Array) -> Array:
-    """Return each cell's log-likelihood ratio that occasional failures have become an outage."""
+    """Return each histogram row's log-likelihood ratio that occasional failures became an outage."""
     worse = max(thresholds.CERTAIN_SHARE, thresholds.MIN_RISK_RATIO * change.share)
     if change.track.effect is not Effect.FAILING or worse >= 1 or not change.share:
         return np.zeros(len(cells))
@@ -315,7 +319,8 @@ def _worsening(change: Change, cells: Array, is_abnormal: Array) -> Array:
 def _successor(change: Change, cells: Array, is_abnormal: Array) -> Change:
     """Return the new change that begins when occasional failures turn into frequent ones.
 
-    It starts at the first abnormal cell, and inherits the baseline of `change`.
+    It starts at the first of these failures, and is compared with the same healthy time as
+    `change`.
     """
     hits, step_s = cells[is_abnormal], change.step_s
     alarm_s = float(cells["start_s"][0] // step_s * step_s)

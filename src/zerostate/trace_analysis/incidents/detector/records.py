@@ -1,4 +1,4 @@
-"""The stored state of detection: changes, and how far each has been followed."""
+"""The records of a diagnosis: detected changes with their progress, holds and reasons."""
 
 import hashlib
 import math
@@ -46,7 +46,7 @@ class Query(NamedTuple):
 
 
 class Hold(NamedTuple):
-    """The prediction that a change is harmless.
+    """The prediction that an anomaly, such as a nightly pause, is harmless and need not be reported.
 
     Attributes:
         until_s: The change becomes an incident if it lasts longer.
@@ -62,7 +62,7 @@ class Hold(NamedTuple):
 
 
 class Reason(NamedTuple):
-    """Why requests were affected.
+    """A statement of why requests were slow or failed, with its evidence and a query that shows it.
 
     Attributes:
         proof: The figures that support the claim.
@@ -102,7 +102,7 @@ class History(Protocol):
 
 
 class Progress(NamedTuple):
-    """The state of a change after the steps that end by `at_s`.
+    """A snapshot of a detected change at `at_s`: how long it has lasted, and whether it ended.
 
     Attributes:
         last_s: The start of the last observation that belongs to the change.
@@ -129,7 +129,9 @@ class Progress(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Change:
-    """A period in which a track differs from its baseline, which is frozen meanwhile.
+    """A time in which one tested quantity, such as a route's latency, differs from its healthy past.
+
+    That past, the baseline, is not updated meanwhile, so the fault cannot become part of it.
 
     Attributes:
         alarm_s: The start of the step in which the evidence became sufficient.
@@ -186,7 +188,7 @@ class Change:
 
     @property
     def closed_s(self) -> float:
-        """The end of the step in which the change was found to be over."""
+        """The time at which detection found the change to be over, or infinity if it is ongoing."""
         return math.inf if self.is_open else self.progress.at_s
 
     @property
@@ -208,7 +210,7 @@ class Change:
         return replace(self, checkpoints=(self.checkpoints[0], *kept.values()))
 
     def rewound(self, until_s: float) -> Self | None:
-        """Return the change as it was at a checkpoint by `until_s`, or None if it was unknown."""
+        """Return the change as it was last saved by the time `until_s`, or None if not yet detected."""
         if self.progress.at_s <= until_s:
             return self
         kept = tuple(each for each in self.checkpoints if each.at_s <= until_s)
@@ -217,6 +219,6 @@ class Change:
 
 @memoise(_HASH_CACHE_BYTES)
 def track_hash(track: Track) -> str:
-    """Return a name for a track that reveals nothing of its text."""
+    """Return an id for a tested quantity that does not reveal its service or operation names."""
     text = "\0".join((*track.series, track.effect, f"{track.is_pooled}{track.symptom}"))
     return hashlib.blake2b(text.encode(errors="replace"), digest_size=8).hexdigest()

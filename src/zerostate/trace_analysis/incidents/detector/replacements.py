@@ -1,7 +1,7 @@
-"""The end of failed calls to an address whose service now responds at another.
+"""The recovery from failed calls to an address whose service now responds at another address.
 
-Failed calls are tracked by address. After an instance is replaced, its address is never
-called again, so that track alone cannot show the recovery.
+Failed calls are counted by address. After an instance is replaced, its address is never called
+again, so the calls to it cannot show the recovery.
 """
 
 import math
@@ -28,7 +28,7 @@ _MIN_RESPONSES: Final = 20
 
 
 def with_traced_calls(change: Change, cells: Array, summary: Summary) -> Change:
-    """Record which service responded at a failing address, given the cells of its track."""
+    """Record on a change of failed calls which traced service used to respond at their address."""
     track = change.track
     if (track.series.signal, track.effect) != (Signal.CALL, Effect.FAILING):
         return change

@@ -1,4 +1,4 @@
-"""The re-evaluation of the periods whose summaries have changed."""
+"""The repetition of detection for times whose data has changed, as when spans arrive late."""
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -40,13 +40,13 @@ class Archive(History, Protocol):
 
 @dataclass
 class Position:
-    """How far each resolution has been evaluated, and the periods to evaluate again."""
+    """How far detection has come for each step length, and the time ranges that it must repeat."""
 
     done_s: dict[int, float] = field(default_factory=dict)
     stale: dict[int, list[Interval]] = field(default_factory=dict)
 
     def invalidate(self, intervals: Iterable[Interval], finer_s: int = 0) -> None:
-        """Mark periods as stale in the resolutions that are coarser than `finer_s`."""
+        """Schedule time ranges for repeated detection, at every step length above `finer_s`."""
         new = list(intervals)
         for step_s in (each for each in RESOLUTIONS_S if each > finer_s):
             merged: list[Interval] = []
@@ -60,7 +60,7 @@ class Position:
 
 @final
 class Replay:
-    """One round of detection, at the time `now_s`."""
+    """One run of detection at the time `now_s`, over new data and over data that has changed."""
 
     def __init__(
         self,
@@ -122,9 +122,9 @@ class Replay:
         stale: Sequence[Interval],
         until_s: float,
     ) -> tuple[list[Change], float] | None:
-        """Repeat detection from the first period with changed data, until it agrees with `old` again.
+        """Repeat detection from the first changed data on, until it agrees with `old` again.
 
-        Return None if summaries have to be restored first.
+        Return the changes and the time reached, or None if histograms must be rebuilt first.
         """
         since_s = int(stale[0][0] // step_s * step_s)
         lookback_s, grid_s = LOOKBACK_STEPS * step_s, CHECKPOINT_STEPS * step_s
@@ -184,9 +184,10 @@ class Replay:
 
 
 def _stale_until_s(stale: Sequence[Interval], at_s: float, lookback_s: int) -> float:
-    """Return the time up to which detection must be repeated because of changed summaries.
+    """Return the time up to which changed data can influence detection that has reached `at_s`.
 
-    That is `lookback_s` after the end of the `stale` periods that begin by ``at_s + lookback_s``.
+    That is `lookback_s` after the end of the `stale` ranges that begin by ``at_s +
+    lookback_s``.
     """
     ends_s = (end_s for first_s, end_s in stale if first_s <= at_s + lookback_s)
     return max(ends_s) + lookback_s
@@ -199,7 +200,7 @@ def _rewound(changes: Iterable[Change], until_s: float) -> list[Change]:
 def _differences(
     old: Sequence[Change], new: Sequence[Change], now_s: float
 ) -> list[Interval]:
-    """Return the periods that the changes of only one of two lists cover."""
+    """Return the time ranges that only one of two detection results considers abnormal."""
     before, after = (
         {(each.key, each.start_s): min(each.closed_s, now_s) for each in changes}
         for changes in (old, new)

@@ -1,6 +1,6 @@
-"""The gaps in the requests of a steady service, or in the runs of a periodic job.
+"""The detection of services that stop receiving requests, and of periodic jobs that miss runs.
 
-Every unusual gap is a change. The package `holds` decides whether it is an outage.
+Every unusually long gap is recorded. The package `holds` decides whether it is an outage.
 """
 
 import math
@@ -62,7 +62,7 @@ class Gap(NamedTuple):
 
 
 def advance(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
-    """Return the changes, after closing the silences that end in a period and adding new ones."""
+    """Return the changes, after closing those whose requests have resumed and adding new gaps."""
     result = [each for each in changes if not _is_silence(each)]
     own, finer = _by_track(changes), _by_track(batch.finer)
     for track in dict.fromkeys([*own, *batch.traffic.watched()]):
@@ -138,7 +138,7 @@ def _is_renamed_by_upgrade(track: Track, gap: Gap, batch: StepBatch) -> bool:
 def _long_gaps(
     track: Track, cells: Array, batch: StepBatch
 ) -> Iterator[tuple[int, float, float, bool]]:
-    """Yield each long gap in requests: the preceding cell's index, the start, the end and a flag.
+    """Yield each long gap in requests: the preceding row's index, the start, the end and a flag.
 
     The flag is set if a cheap test finds that the gap may be unusual.
     """
@@ -171,7 +171,7 @@ def _change(track: Track, gap: Gap, step_s: int) -> Change:
 
 
 def may_be_silence(cells: Array, gaps_s: Array, step_s: int) -> Array:
-    """Return a mask of the cells that are followed by a possibly unusual gap in requests.
+    """Return a mask of the histogram rows that are followed by a possibly unusual gap in requests.
 
     This is a cheap filter with false positives; `steady_gap` decides.
     """
@@ -190,7 +190,7 @@ def may_be_silence(cells: Array, gaps_s: Array, step_s: int) -> Array:
 
 
 def may_be_missed_run(cells: Array, gaps_s: Array, step_s: int) -> Array:
-    """Return a mask of the cells after which a periodic job may have missed its runs.
+    """Return a mask of the histogram rows after which a periodic job may have missed its runs.
 
     This is a cheap filter with false positives; `missed_runs` decides.
     """
@@ -205,7 +205,7 @@ def may_be_missed_run(cells: Array, gaps_s: Array, step_s: int) -> Array:
 
 
 def _is_silent(lasts_s: Array, silences: Sequence[Change]) -> Array:
-    """Return a mask of the times after which a gap is part of a known silence."""
+    """Return a mask of the request times that are followed by an already detected gap."""
     is_silent = np.zeros(len(lasts_s), bool)
     for each in silences:
         # Coarser steps round the time of the last request differently.

@@ -1,4 +1,4 @@
-"""The requests and calls of a summary, by the services and operations that may fall silent."""
+"""The request counts of each service and operation, in which missing traffic is detected."""
 
 import re
 from collections import defaultdict
@@ -36,7 +36,7 @@ def is_production(environment: str) -> bool:
 
 
 def silence_track(series: Series, operation: str = "") -> Track:
-    """Return the track of an operation, or without one, that of the whole service."""
+    """Return the key under which missing requests of an operation, or else its service, are tested."""
     environment, service = series[:2]
     own = Series(environment, service, operation, Signal.OWN, service, service)
     return Track(own, Effect.SILENT)
@@ -44,7 +44,7 @@ def silence_track(series: Series, operation: str = "") -> Track:
 
 @final
 class Traffic:
-    """The cells of one resolution.
+    """The counts of requests and calls over time, indexed by service and operation.
 
     Attributes:
         members: The series of the requests of each track, without health checks.
@@ -68,22 +68,22 @@ class Traffic:
 
     @cached_property
     def cells(self) -> Array:
-        """The cells of all requests and calls, by series."""
+        """The histogram rows of all requests and calls, sorted by series."""
         return self._all_cells.take(self._order)
 
     def of(self, codes: Iterable[int]) -> Array:
-        """Return the cells of series, by start."""
+        """Return the histogram rows of the series with the given codes, in time order."""
         parts = (np.arange(*self._bounds[code : code + 2]) for code in codes)
         at = np.concatenate([np.empty(0, int), *parts])
         return by_start(self._all_cells.take(self._order[at]))
 
     def requests(self, track: Track) -> Array:
-        """Return the cells of the service or operation of a track, by start."""
+        """Return the histogram rows of one service's or operation's requests, in time order."""
         own = silence_track(track.series, track.series.operation)
         return self.of(self.members.get(own, ()))
 
     def watched(self) -> list[Track]:
-        """Return the tracks outside of the environments in which developers stop programs."""
+        """Return the services and operations whose silence is reported: all but local development."""
         return [
             each
             for each in self.members
@@ -92,7 +92,7 @@ class Traffic:
 
 
 def _is_traffic(summary: Summary) -> Array:
-    """Return a mask of the cells that show a service to be alive."""
+    """Return a mask of the histogram rows that show a service to be alive."""
     cells, codes = summary.cells, summary.cells["series"]
     is_request = summary.has_signal(Signal.REQUEST)[codes]
     is_call = summary.has_signal(Signal.TRANSIT, Signal.CALL, Signal.RECEIPT)[codes]
@@ -106,6 +106,6 @@ def _is_traffic(summary: Summary) -> Array:
 
 
 def totals(cells: Array, edges_s: Array, name: str = "weight") -> Array:
-    """Return the sum of a field between consecutive times, for cells that are sorted by start."""
+    """Return the sum of a field between consecutive times, for histogram rows in time order."""
     sums = np.append(0, np.cumsum(cells[name], dtype=float))
     return np.asarray(np.diff(sums[np.searchsorted(cells["start_s"], edges_s)]))

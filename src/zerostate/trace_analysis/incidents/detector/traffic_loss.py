@@ -56,7 +56,7 @@ class _Blocks(NamedTuple):
 
 
 def advance(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
-    """Return the changes, after closing the traffic drops that end in a period and adding new ones."""
+    """Return the changes, after closing the drops in traffic that have ended and adding new ones."""
     if batch.step_s != _STEP_S:
         return list(changes)
     result = [each for each in changes if each.track.symptom != _NAME]

@@ -1,4 +1,4 @@
-"""The chart of an episode: its signal before, during and after the fault."""
+"""The chart of a fault: the affected latency, error ratio or rate before, during and after it."""
 
 from typing import Final, NamedTuple
 
@@ -16,7 +16,7 @@ MAX_POINTS: Final = 120
 
 
 class Chart(NamedTuple):
-    """A signal by step: a mean in seconds or calls, a ratio, or a rate. None without data."""
+    """One value per time step: a mean in seconds or calls, a ratio or a rate, or None without data."""
 
     series: Series
     effect: Effect

@@ -1,4 +1,4 @@
-"""The test of whether the last minutes of an episode show another fault than its first."""
+"""The test of whether a long fault has changed between its first minutes and its last."""
 
 from typing import Final
 
@@ -32,7 +32,7 @@ def is_timeless(reason: Reason) -> bool:
 
 @rule
 def differs(first: Episode, latest: Episode) -> bool:
-    """Return whether the effect, the error or the affected part of the requests has changed."""
+    """Return whether a fault now has another error or effect, or affects other requests."""
     if latest is first or latest.requests < MIN_AFFECTED:
         return False
     (was_failing, old_error, old_part), (is_failing, error, part) = map(

@@ -1,4 +1,4 @@
-"""Episodes: what changed, when, why, and which requests it affected, according to its spans."""
+"""The diagnosis of one occurrence of a fault: what changed, when, why, and for which requests."""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -81,12 +81,14 @@ class Cause(NamedTuple):
 
 
 class Example(NamedTuple):
+    """The ids of a span that illustrates a fault, or the healthy behaviour before it."""
+
     trace_id: str
     span_id: str
 
     @classmethod
     def of(cls, rows: Array) -> "Example":
-        """Return the row with the median time."""
+        """Choose the observation with the median duration."""
         row = rows.take(np.argsort(rows["time_s"], kind="stable")[[len(rows) // 2]])
         [span_id] = span_keys(row["trace_high"], row["trace_low"], row["span"])
         high, low = row["trace_high"][0], row["trace_low"][0]
@@ -95,7 +97,9 @@ class Example(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Episode:
-    """Changes with one cause, as far as the spans up to `known_s` show them.
+    """The diagnosis of one occurrence of a fault, as far as the spans up to `known_s` show it.
+
+    An incident has one episode, or several if its fault comes and goes.
 
     Attributes:
         subsystem: The subsystem on which the symptoms were observed.
@@ -154,7 +158,7 @@ class Episode:
     served: float = 0
 
     def may_lead_to_silence(self, start_s: float) -> bool:
-        """Return whether this episode can explain why its service's requests stopped at `start_s`.
+        """Return whether this fault can explain why its service's requests stopped at `start_s`.
 
         It can if it had only just begun, or if it is severe, as when requests hang or most of them
         fail.
@@ -171,7 +175,7 @@ class Episode:
 def explain_symptoms(
     timeline: Timeline, found: Sequence[Symptom], meters: Meters, known_s: float
 ) -> list[tuple[Episode, Case | None]]:
-    """Group symptoms into episodes, each with the data in which its reasons can then be sought.
+    """Group affected requests into faults and diagnose each, with the data for finding its reasons.
 
     The spans in `timeline` are complete up to `known_s`.
     """
@@ -322,7 +326,7 @@ def _healthy_example(
 
 
 def _dating(symptoms: Sequence[Symptom], main: Symptom) -> list[Symptom]:
-    """Return the symptoms that give an episode its start and its end."""
+    """Return the affected requests that give a fault its start and end, omitting minor side effects."""
     if main.effect is Effect.SILENT:
         return [main]
     # A silence starts with its last request, which may be long before the fault.
@@ -337,9 +341,9 @@ def _dating(symptoms: Sequence[Symptom], main: Symptom) -> list[Symptom]:
 def _followed(
     own: Sequence[Symptom], found: Sequence[Symptom], start_s: float
 ) -> list[str]:
-    """Return the keys of the changes that determine whether an episode is still ongoing.
+    """Return the keys of the detected changes that show whether a fault is still going on.
 
-    These are the changes that end with it. A slowdown that began well before the episode may have
+    These are the changes that end with it. A slowdown that began well before the fault may have
     another cause, and counts only if there is no other change.
     """
     lasts_s = defaultdict[str, float](float)
@@ -359,9 +363,9 @@ def _followed(
 
 
 def _abnormal_weights(own: Sequence[Symptom]) -> tuple[float, float]:
-    """Return the estimated numbers of failed and of otherwise abnormal observations.
+    """Return the estimated numbers of failed and of otherwise abnormal requests or calls.
 
-    An observation that several symptoms report counts once.
+    One that was detected in several ways counts once.
     """
     parts = defaultdict(list)
     for each in own:
@@ -384,16 +388,16 @@ def kind_of(timeline: Timeline, name: str, series: Series) -> str:
 
 
 def _shared_kind(group: Group) -> str:
-    """Return ``host`` or ``zone`` if that is a group's cause."""
+    """Return ``host`` or ``zone`` if a fault is blamed on one that several services share, or else ''."""
     places = (each for each in group.suspects if each.value == each.server)
     return next((str(each.mechanism) for each in places), "")
 
 
 def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[Cause]:
-    """Return an episode's candidate causes, most likely first.
+    """Return the candidate causes of a fault, most likely first.
 
-    The blamed subsystem is followed by the callee or consumers at which the symptom was observed,
-    and then by the subsystems that suffered as a consequence.
+    The blamed service or dependency is followed by the callee or consumers at which the problem
+    was observed, and then by those that suffered as a consequence.
     """
     causes: dict[str, Cause] = {}
     for member in group.with_explained():
@@ -416,10 +420,10 @@ def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[
 
 
 def _illustrating_symptom(timeline: Timeline, fault: Fault) -> Symptom:
-    """Return the symptom from which examples are taken, preferring tasks to a peer's health checks.
+    """Return the requests from which examples are taken, preferring tasks to a peer's health checks.
 
-    Checks detect most faults, because a faulty executor soon gets no more tasks. The few
-    tasks that it lost need not amount to a symptom.
+    Checks detect most faults, because a faulty executor soon gets no more tasks. The few tasks
+    that it lost may be too few to be detected.
     """
     party, main, symptoms, start_s, end_s = fault
     is_probe = main.series.operation in (*network_tasks.CHECKS, *network_tasks.HINTS)

@@ -1,4 +1,4 @@
-"""The mechanism of an incident, if its spans prove one, and the facts that describe it."""
+"""The pattern of a fault, such as a lock or a full pool, and the statements that describe it."""
 
 from typing import Final, NamedTuple
 
@@ -331,7 +331,7 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
 
 
 def _pool(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
-    """Name the operation whose long requests held the connections."""
+    """Describe an exhausted connection pool, and name the operation that held the connections."""
     series, start_s, end_s = main.series, group.start_s, group.end_s
     rows = rows_of(
         timeline,

@@ -1,4 +1,4 @@
-"""The updating of episodes once their reasons are known: causes are reranked, duplicates merged."""
+"""The updating of diagnoses once their reasons are known: causes are reranked, duplicates merged."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -58,7 +58,7 @@ def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
 
 
 def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:
-    """Make an episode part of the concurrent deployment that its reasons blame."""
+    """Merge each fault into a concurrent bad deployment, if its reasons blame that deployment."""
     result = list(filter(_is_release, episodes))
     releases = len(result)
     for episode in filterfalse(_is_release, episodes):
@@ -72,7 +72,7 @@ def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:
 
 
 def combined(main: Episode, other: Episode) -> Episode:
-    """Add another account of the same fault to an episode. Shared requests count once."""
+    """Merge two diagnoses of the same fault. Requests that both include count once."""
     names = {each.name for each in main.causes}
     causes = main.causes + [each for each in other.causes if each.name not in names]
     operations = {each[:3]: each for each in main.operations}

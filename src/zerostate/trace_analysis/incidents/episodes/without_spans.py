@@ -1,4 +1,4 @@
-"""The episodes and charts that need no spans, because they come from the summaries."""
+"""Descriptions and charts of faults that are made from stored histograms, without reading spans."""
 
 from collections.abc import Sequence
 
@@ -35,7 +35,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 def episode_without_spans(
     change: Change, example: Example | None = None, *, is_failed: bool = False
 ) -> Episode:
-    """Describe a change by its track alone. `is_failed` means that its explanation failed."""
+    """Describe a detected change from its histograms alone. `is_failed` means that diagnosis failed."""
     series, effect, *_ = change.track
     silence = fact("no_requests")
     if series.operation:
@@ -83,7 +83,7 @@ def episode_without_spans(
 
 
 def chart_step_s(start_s: float, end_s: float) -> int:
-    """Return a multiple of the coarsest resolution that gives a chart enough points."""
+    """Return the step of a chart: a multiple of the longest stored step that gives enough points."""
     wanted_s = (end_s - start_s + 2 * _margin_s(start_s, end_s)) / MAX_POINTS
     base_s = max(
         each for each in RESOLUTIONS_S if each <= max(3 * wanted_s, RESOLUTIONS_S[0])
@@ -96,7 +96,7 @@ def _margin_s(start_s: float, end_s: float) -> float:
 
 
 def chart_of(track: Track, start_s: float, end_s: float, history: History) -> Chart:
-    """Chart a track from shortly before a period until its last entire step."""
+    """Chart a tested quantity, such as a latency, from shortly before `start_s` until `end_s`."""
     step_s = chart_step_s(start_s, end_s)
     base_s = max(each for each in RESOLUTIONS_S if step_s % each == 0)
     first_s = int(start_s - _margin_s(start_s, end_s)) // step_s * step_s
@@ -131,7 +131,7 @@ def chart_of(track: Track, start_s: float, end_s: float, history: History) -> Ch
 
 
 def unfinished(timeline: Timeline, change: Change) -> list[Symptom]:
-    """Return the spans that the hanging requests of a change have left behind, if any."""
+    """Return the finished child spans of a service's hanging requests, if there are any."""
     rows = timeline.rows[timeline.rows["is_orphan"]]
     service = timeline.display_names.get(change.track.series.service)
     is_own = np.array([each.service == service for each in timeline.series], bool)
@@ -145,7 +145,7 @@ def unfinished(timeline: Timeline, change: Change) -> list[Symptom]:
 def hanging_episode(
     timeline: Timeline, change: Change, found: Sequence[Symptom], meters: Meters
 ) -> tuple[Episode, Case | None]:
-    """Describe hanging requests, given the result of `unfinished`."""
+    """Describe a fault in which requests hang, given their child spans from `unfinished`."""
     if not found:
         return episode_without_spans(change), None
     suspect = SuspectedCause(found[0], found[0].series.service)

@@ -1,4 +1,4 @@
-"""The requests that an episode affected, followed up to their entry points."""
+"""The counting of the user requests that a fault affected, by following calls up to entry points."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -58,7 +58,7 @@ class OperationImpact(NamedTuple):
 
 
 class Fault(NamedTuple):
-    """The symptoms of an episode, with its subsystem and its period."""
+    """The slow or failed requests that have one cause, with the blamed subsystem and the time range."""
 
     subsystem: str
     main: Symptom
@@ -75,7 +75,7 @@ class Fault(NamedTuple):
 
 
 class Affected(NamedTuple):
-    """The counts of the user requests that an episode affected, in total and by operation.
+    """The counts of the user requests that a fault affected, in total and by operation.
 
     Attributes:
         served: All that entered the same services during the episode.
@@ -92,7 +92,7 @@ class Affected(NamedTuple):
 
 @final
 class ImpactCounter:
-    """The division of a timeline's user requests among faults. A failure counts for only one."""
+    """The counter of user requests by the fault that affected them. A failure counts for only one."""
 
     def __init__(self, timeline: Timeline, faults: Sequence[Fault]) -> None:
         self._timeline = timeline
@@ -160,7 +160,7 @@ class ImpactCounter:
         return float(self._rows["weight"][is_counted].sum(dtype=float))
 
     def _abnormal_requests(self, fault: Fault) -> Array:
-        """Return the keys of the requests that show a fault's symptoms or consume a message it delayed."""
+        """Return the keys of the requests that a fault slowed or failed, or whose message it delayed."""
         receipts = self._timeline.rows.take(self._timeline.of_signal(Signal.RECEIPT))
         keys = [receipts["request"][:0]]
         for each in fault.symptoms:
@@ -230,7 +230,7 @@ class ImpactCounter:
         )
 
     def _observed_failures(self, fault: Fault) -> Array:
-        """Return the user requests whose failure originated in one of its symptoms."""
+        """Return the user requests whose failure originated in a call or code known to be faulty."""
         entries, origins = self._users.failures
         is_own = np.zeros(len(entries), bool)
         for each in fault.symptoms:
@@ -240,7 +240,7 @@ class ImpactCounter:
         return np.asarray(entries[is_own])
 
     def _further_failures(self, fault: Fault) -> Array:
-        """Return the user requests with new failures that were too few for a symptom.
+        """Return the user requests with new failures that were too few to be detected by themselves.
 
         These are the failures of its subsystem on rare routes, and those that seem to originate
         in a caller because a span was lost, or because a circuit breaker made no call.

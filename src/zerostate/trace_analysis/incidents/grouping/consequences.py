@@ -1,4 +1,4 @@
-"""The groups that merely follow from another: backlogs, silences, recoveries and side effects."""
+"""The rules that attach consequences, such as a backlog or a slow recovery, to the fault behind them."""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -30,7 +30,7 @@ _LEAD_S: Final = 3
 
 
 def attach_consequences(timeline: Timeline, groups: Sequence[Group]) -> list[Group]:
-    """Nest each group of symptoms under the group that caused it, and return the root causes."""
+    """Nest each group of affected requests under the one that caused it, and return the root causes."""
     callers = defaultdict(set)
     for series in timeline.series:
         if series.signal is Signal.TRANSIT:
@@ -65,9 +65,9 @@ def attach_consequences(timeline: Timeline, groups: Sequence[Group]) -> list[Gro
 
 
 def _uncertainty_s(group: Group) -> float:
-    """Return the uncertainty of a silence's start, or 0 for other symptoms.
+    """Return how uncertain the start of an outage is, if it shows only as missing requests, or else 0.
 
-    A silence is dated by the last request, which in a quiet service may be long before the outage.
+    Such an outage is dated by the last request, which in a quiet service may be long before it.
     """
     gaps_s = [each.change.usual_gap_s for each in group.symptoms if each.change]
     return MIN_GAP_RATIO * min(gaps_s) if group.is_silence else 0
@@ -77,7 +77,7 @@ def _uncertainty_s(group: Group) -> float:
 def _explains(
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
-    """Return whether the symptoms in `group` are a consequence of those in `cause`.
+    """Return whether the slow, failed or missing requests in `group` result from the fault `cause`.
 
     `waiting` has the services that `cause` affects, with their direct and indirect callers.
     """
@@ -165,7 +165,7 @@ def _is_side_effect(
 def _explains_peer(
     timeline: Timeline, cause: Group, group: Group, waiting: set[str]
 ) -> bool:
-    """Return whether `cause` explains symptoms in the task network.
+    """Return whether the fault `cause` explains slow or failed calls in the task network.
 
     Peers fail independently, but an outage can fail a requester or leave its tasks waiting.
     """

@@ -1,4 +1,4 @@
-"""Groups: the symptoms that have one cause and one reason."""
+"""The slow, failed or missing requests that belong to one fault."""
 
 from collections import defaultdict
 from dataclasses import dataclass, field, replace
@@ -31,10 +31,10 @@ _CALL_OVERHEAD_RATIO: Final = 5
 
 @dataclass
 class Group:
-    """The symptoms of one fault, each with the subsystem that is blamed for it.
+    """The affected requests of one fault, by route, each with the service or dependency to blame.
 
-    `periods` identifies their periods of harm, and `explained` has the groups that are its
-    consequences.
+    `periods` numbers the stretches of time in which they occur, and `explained` has the groups
+    that are consequences of this one. `hold_rule` is set if the fault is harmless.
     """
 
     suspects: list[SuspectedCause]
@@ -80,10 +80,10 @@ class Group:
 
     @cached_property
     def main(self) -> SuspectedCause:
-        """The symptom that represents the group, with its cause.
+        """The affected requests that represent the fault, with their cause.
 
-        It is that of the worst affected route, on the subsystem with the most lost time or
-        failures.
+        They are those of the worst affected route, at the service or dependency with the most
+        lost time or failures.
         """
         pools = defaultdict(list)
         for each in self.suspects:
@@ -131,7 +131,7 @@ class Group:
         return is_same_service and is_amid and own.isdisjoint(others)
 
     def is_within(self, cause: "Group") -> bool:
-        """Return whether these symptoms lie within the period of `cause` plus a time for recovery."""
+        """Return whether this fault lies within the time of `cause`, plus a time for recovery."""
         return (
             self.start_s >= cause.start_s - ONSET_S
             and self.end_s <= cause.end_s + recovery_s(cause.loss.delay_s)
@@ -145,7 +145,7 @@ class Group:
 
 
 def _weight(loss: Loss) -> float:
-    """Return the impact by which a loss is ranked, increased if it comes from additional calls.
+    """Return the harm by which slow or failed requests are ranked, increased for additional calls.
 
     An N+1 query, for example, also costs time in the caller's ORM.
     """
@@ -154,6 +154,6 @@ def _weight(loss: Loss) -> float:
 
 
 def consumers(timeline: Timeline, symptom: Symptom) -> list[str]:
-    """Return the services that consumed the messages of a queue's symptom or its baseline."""
+    """Return the services that consumed a queue's messages, during its backlog or before."""
     origins = {*symptom.rows["callee"].tolist(), *symptom.baseline["callee"].tolist()}
     return sorted({timeline.origins[at].service for at in origins if at >= 0})

@@ -1,4 +1,4 @@
-"""The grouping of symptoms into faults, by their periods of harm and their causes."""
+"""The grouping of slow and failed requests into faults, by their times and their causes."""
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -40,7 +40,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 def groups_of(
     timeline: Timeline, symptoms: Sequence[Symptom], meters: Meters
 ) -> list[Group]:
-    """Group an environment's symptoms by fault, with consequences nested under their root causes."""
+    """Group an environment's affected requests by fault, with consequences nested under root causes."""
     ordered = sorted(symptoms, key=lambda each: (each.start_s, each.code, each.effect))
     periods = {
         loss: number
@@ -73,7 +73,7 @@ def _is_fluctuation(loss: Loss, suspect: SuspectedCause) -> bool:
 
 
 def _of_symptom(suspect: SuspectedCause, symptom: Symptom) -> SuspectedCause:
-    """Return a copy of a blame for another symptom with the same cause.
+    """Return a copy of a suspected cause for the requests of another route.
 
     Evidence of cache misses is dropped, because it was counted for one operation only.
     """
@@ -88,9 +88,9 @@ def _by_cause(
     suspects: Mapping[Loss, SuspectedCause],
     periods: Mapping[Loss, int],
 ) -> list[Group]:
-    """Group the losses (added time or failures) that have the same cause and show the same fault.
+    """Merge the sets of slow or failed requests that have the same cause and show the same fault.
 
-    A loss that fits several groups joins the most severe one.
+    A set that fits several groups joins the most severe one.
     """
     by_server = defaultdict[str, list[Group]](list)
     singles = [
@@ -113,7 +113,7 @@ def _by_cause(
 
 @rule
 def _is_same_fault(timeline: Timeline, group: Group, new: Group) -> bool:
-    """Return whether two groups of symptoms that blame the same subsystem are one fault."""
+    """Return whether two groups of requests that blame the same service or dependency are one fault."""
     first, second = sorted((group, new), key=lambda each: each.start_s)
     is_one_period = not group.periods.isdisjoint(new.periods)
     is_alike = (

@@ -1,4 +1,4 @@
-"""Harm: what each request of a service suffered, whichever subsystem is to blame."""
+"""The delay or the error of each request of a service, whichever dependency is to blame."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -49,7 +49,7 @@ class Harm:
 
     @classmethod
     def of(cls, timeline: Timeline, symptoms: Sequence[Symptom]) -> Self:
-        """Add up the symptoms of one service, which are either all delays or all failures."""
+        """Add up each request's delays, or else find its error. `symptoms` must not mix the two."""
         codes = sorted({timeline.own(each.code) for each in symptoms})
         loss = Loss(symptoms)
         served = np.concatenate([timeline.of(code) for code in codes])
@@ -153,7 +153,7 @@ class Harm:
 
 
 def _usual_times_s(timeline: Timeline, symptoms: Sequence[Symptom]) -> Array:
-    """Return the median duration of each operation's requests before its first symptom."""
+    """Return the median duration of each operation's requests before they were first affected."""
     times_s = np.zeros(len(timeline.series))
     for each in sorted(symptoms, key=lambda each: -each.start_s):
         times_s[timeline.own(each.code)] = median(each.baseline["request_time_s"])

@@ -1,4 +1,4 @@
-"""Symptoms that their spans show to be no incident: stray requests, and processes that warm up."""
+"""The rules that find slow or failed requests harmless: isolated ones, and processes that warm up."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -41,9 +41,9 @@ _MIN_FADING_RATIO: Final = 1.5
 def hold_rule_of(
     timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
 ) -> str:
-    """Return ``minor`` or ``warm_up`` if the symptoms `own` deserve no incident, or else ''.
+    """Return ``minor`` or ``warm_up`` if the requests in `own` deserve no incident, or else ''.
 
-    `groups` has the symptoms of all faults, for comparison.
+    `groups` has the affected requests of all faults, for comparison.
     """
     if _are_strays(timeline, own, groups) or _are_bystanders(timeline, own):
         return "minor"
@@ -52,7 +52,7 @@ def hold_rule_of(
 
 @rule
 def _are_bystanders(timeline: Timeline, own: Sequence[Symptom]) -> bool:
-    """Return whether minor delays were found only because something else raised an alarm.
+    """Return whether minor delays were noticed only because something else was being diagnosed.
 
     They must also be unnoticeable, or leave a good part of their operations' requests unaffected.
     """
@@ -80,7 +80,7 @@ def _are_few(symptoms: Sequence[Symptom]) -> bool:
 def _are_strays(
     timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
 ) -> bool:
-    """Return whether symptoms consist of one or two isolated requests, and start no larger fault."""
+    """Return whether only one or two isolated requests are affected, and they start no larger fault."""
 
     def is_minor(symptom: Symptom) -> bool:
         change = symptom.change

@@ -1,7 +1,7 @@
-"""Periods: the stretches of time in which a service suffers one kind and level of harm.
+"""The division of a service's slow or failed requests into periods with one error or size of delay.
 
-On a noisy host some change is always open, so a change says only which observations are
-abnormal. Periods say when a fault began and ended, and each is explained by itself.
+On a noisy host some latency is always abnormal, so detection cannot date a fault. These periods
+do, and each is diagnosed by itself.
 """
 
 import math
@@ -45,7 +45,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 def cut_into_periods(
     timeline: Timeline, symptoms: Sequence[Symptom]
 ) -> Iterator[list[Symptom]]:
-    """Split symptoms into periods of similar harm, and yield the part that falls into each period."""
+    """Split affected requests into stretches of time with a similar delay or error, and yield each."""
     delays, failures = list[Symptom](), list[Symptom]()
     for each in symptoms:
         if is_of_network(timeline, each):

@@ -54,7 +54,7 @@ def rows_of(
 
 
 def rows_in_flight(rows: Array) -> Array:
-    """Return the number of other rows that are running when each starts."""
+    """Return, for each request or call, how many of the others are running when it starts."""
     ends_s = np.sort(rows["start_s"] + np.nan_to_num(rows["time_s"]))
     ended = np.searchsorted(ends_s, rows["start_s"], "right")
     return np.asarray(np.maximum(np.arange(len(rows)) - ended, 0))
@@ -123,6 +123,7 @@ def reasons_for_waits(
 def concurrency_limit(
     timeline: Timeline, like: Series, service: str, start_s: float, end_s: float
 ) -> Iterator[tuple[Mechanism, Fact]]:
+    """Yield a finding if a service nearly always ran the same maximum number of requests at once."""
     signal = Signal.RECEIPT if like.signal is Signal.QUEUE else Signal.OWN
     rows = rows_of(timeline, like, start_s, end_s, service=service, signal=signal)
     rows = rows.take(np.sort(np.unique(rows["request"], return_index=True)[1]))
@@ -150,6 +151,7 @@ def concurrency_limit(
 def higher_load(
     rows: Array, start_s: float, end_s: float, noun: str
 ) -> Iterator[tuple[Mechanism, Fact]]:
+    """Yield a finding if the rate of requests or messages at least doubled when a fault began."""
     is_before = rows["start_s"] < start_s - 1
     before, during = rows[is_before], rows[~is_before & (rows["start_s"] <= end_s)]
     if min(len(before), len(during)) < MIN_BASELINE:

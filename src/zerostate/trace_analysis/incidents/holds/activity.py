@@ -1,4 +1,4 @@
-"""The model of pauses: those that a service has shown, and how long the present one may last.
+"""The prediction of how long a pause in a service's traffic may last, from its earlier pauses.
 
 A service that works in short runs, such as sessions or batches, may pause at any time. Any
 other service may pause for long only at a time of day at which it has paused before.
@@ -64,9 +64,10 @@ class Activity:
         min_pause_s: float,
         brief_pauses: Sequence[Interval] = (),
     ) -> Self:
-        """Join sorted periods with requests, of which there is at least one, into runs.
+        """Build the history of activity from sorted time ranges with requests; there must be one.
 
-        `brief_pauses` are known pauses that the periods may be too coarse to show.
+        Ranges less than `min_pause_s` apart are joined. `brief_pauses` are known pauses that
+        the ranges may be too coarse to show.
         """
         ends_s = np.maximum.accumulate(ends_s)
         pauses = [
@@ -97,7 +98,7 @@ class Activity:
 
     @property
     def is_intermittent(self) -> bool:
-        """Whether it works in short runs, and pauses for much of its time."""
+        """Whether the traffic comes in short sessions or batches, and pauses for much of the time."""
         length_s = self.period.length_s
         paused_s = length_s - self.active_s
         return self.has_short_runs and paused_s > _MIN_PAUSED_SHARE * length_s
@@ -118,7 +119,7 @@ class Activity:
         return Forecast(until_s, pauses, is_daily=False)
 
     def _like_earlier_days(self) -> Forecast | None:
-        """Expect a pause that occurred a week ago, or on at least half of the days."""
+        """Predict the end of a pause that also occurred at this time a week ago, or on half the days."""
         lasting = [each for each in self.runs[:-1] if each.length_s >= _SLACK_S]
         pauses = _pauses_between([*lasting, self.runs[-1]])
         remainders: dict[int, Interval] = {}

@@ -25,6 +25,7 @@ _MAX_LENGTH_S: Final = DAY_S / 2
 
 @rule
 def judge(situation: Situation) -> BoundedHold | None:
+    """Hold a slowdown or logged errors that recur daily, as during a backup, unless twice as bad."""
     change, usual = situation.change, situation.baseline
     length_s = situation.now_s - change.start_s
     if length_s > _MAX_LENGTH_S or not len(cells := situation.abnormal):
@@ -54,7 +55,7 @@ def judge(situation: Situation) -> BoundedHold | None:
 
 
 def _was_incident(situation: Situation, days: int) -> bool:
-    """Return whether the track had an incident at the time of the change, some days earlier."""
+    """Return whether the same anomaly was an incident at this time of day, `days` days earlier."""
     first_s = situation.change.start_s - days * DAY_S - _SLACK_S
     last_s = situation.now_s - days * DAY_S + _SLACK_S
     return any(

@@ -1,7 +1,7 @@
-"""The hold for a silence while nothing shows that the service was needed.
+"""The hold for a service that has no requests while nothing shows that it was needed.
 
-The demand for a service is the successful requests of the operations that called it. If it
-has no callers, its health checks and the other services without callers take their place.
+A service is needed if the operations that used to call it still have successful requests. If it
+has no callers, its health checks and the other entry points are examined instead.
 """
 
 import math
@@ -31,6 +31,7 @@ _HOUR_S: Final = 3_600
 
 @rule
 def judge(situation: Situation) -> BoundedHold | None:
+    """Hold a service's silence if the traffic that would lead to it has stopped as well."""
     change, around = situation.change, situation.surroundings
     # The remaining requests of a partial loss show that the telemetry works.
     if change.share < 1:

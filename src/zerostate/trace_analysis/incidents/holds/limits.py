@@ -1,4 +1,4 @@
-"""The limits of holds: a change is reported if it is worse than its harmless explanation allows."""
+"""The limits of holds: an anomaly is reported if it is worse than its harmless explanation allows."""
 
 import math
 from enum import IntEnum
@@ -27,7 +27,10 @@ class Stop(IntEnum):
 
 
 class BoundedHold(NamedTuple):
-    """A hold that defers an incident, with the limits of harm beyond which it no longer applies.
+    """A proposal not to report an anomaly, with the limits beyond which it is reported anyway.
+
+    For example, the hold for long polls applies only while requests are little longer than the
+    usual timeout.
 
     Attributes:
         time_s: The median duration of the abnormal observations.
@@ -42,7 +45,7 @@ class BoundedHold(NamedTuple):
 
 
 def limited(situation: Situation, bounded: BoundedHold) -> Hold | None:
-    """Return the proposed hold, or None if the change exceeds the limits in `bounded`."""
+    """Return the proposed hold, or None if the anomaly is longer or larger than `bounded` allows."""
     if situation.change.track.effect is Effect.SILENT:
         is_explained = _stop(situation) <= bounded.stop
     else:

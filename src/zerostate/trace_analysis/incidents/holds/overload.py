@@ -31,10 +31,10 @@ _MAX_HELD_S: Final = 1_800
 
 
 def judge(change: Change, periods_s: Iterable[tuple[float, float]]) -> Hold | None:
-    """Return the hold of a change, given the periods in which exports were rejected.
+    """Return a hold if an anomaly began while the stack was rejecting exports, in `periods_s`.
 
-    Missing spans resemble missing requests, and make a call answerable for the errors and the
-    time of its callee. The requests of its caller are still judged, and reveal a real fault.
+    Missing spans resemble missing requests, and make a call seem responsible for the errors and
+    the time of its callee. The caller's own requests are still judged, and reveal a real fault.
     """
     track = change.track
     is_silent = track.effect is Effect.SILENT

@@ -1,4 +1,4 @@
-"""The holds for missing requests that may be a pause, given the activity of their service."""
+"""The holds for missing requests that may be a normal pause, judging by the service's history."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -41,6 +41,7 @@ _MAX_SCRIPT_S: Final = 900
 
 @rule
 def judge(situation: Situation) -> Iterator[BoundedHold]:
+    """Yield a hold for each harmless explanation of missing requests, such as a usual night off."""
     change, activity = situation.change, situation.activity
     for forecast in activity.forecasts():
         if hold := _as_forecast(situation, forecast):

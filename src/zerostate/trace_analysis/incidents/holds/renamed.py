@@ -29,6 +29,7 @@ _TRIAL_WAITS: Final = 4
 
 @rule
 def judge(situation: Situation) -> BoundedHold | None:
+    """Hold missing requests if a new service or operation took over at least half of them."""
     change, around = situation.change, situation.surroundings
     start_s, step_s = change.start_s, change.step_s
     until_s = start_s + max(_TRIAL_WAITS * change.wait_s, BASELINE_S)
@@ -55,7 +56,7 @@ def judge(situation: Situation) -> BoundedHold | None:
 def _is_new(
     situation: Situation, traffic: Traffic, track: Track, since_s: float
 ) -> bool:
-    """Return whether a track had no requests in the day before a time."""
+    """Return whether a service or an operation had no requests in the day before `since_s`."""
     series = {traffic.series[code] for code in traffic.members[track]}
     return not len(situation.requests(since_s - DAY_S, since_s, series))
 

@@ -1,4 +1,4 @@
-"""The reasons of the holds that only earlier versions decided. Stored holds still have them."""
+"""The sentences of holds whose rules were removed. Stored holds may still refer to them."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""The list of holds, and the choice of the one that applies to a change."""
+"""The list of rules that can find an anomaly harmless, and the choice among their holds."""
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, TypeAlias
@@ -76,7 +76,7 @@ def _consult(judge: _Judge, situation: Situation) -> list[Hold]:
 
 
 def _as_judged(situation: Situation) -> list[Hold]:
-    """Keep the verdict of an earlier version, so that an upgrade changes no incident."""
+    """Convert the verdict that an earlier release stored to a hold, so an upgrade reports nothing new."""
     rules = {"calls_succeed": spans_missing.RULE, "batch": "batch"}
     if not situation.signs.of_environment:
         rules["needed"] = "idle"
@@ -86,7 +86,7 @@ def _as_judged(situation: Situation) -> list[Hold]:
 
 
 def applicable(holds: Sequence[Hold], start_s: float, lasted_s: float) -> Hold | None:
-    """Return the strongest hold that still applies to a change that has lasted until `lasted_s`."""
+    """Return the strongest hold that has not lapsed, for an anomaly that lasted until `lasted_s`."""
     valid = (each for each in holds if each.is_final or lasted_s <= each.until_s)
     hold = min(valid, key=lambda e: (e.is_listed, not e.is_final), default=None)
     if hold and hold.is_final:

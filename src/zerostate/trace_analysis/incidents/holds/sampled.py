@@ -1,4 +1,4 @@
-"""The holds for missing requests that a lower sampling rate explains, if no span records it."""
+"""The holds for requests that only seem to be missing, because fewer traces are being sampled."""
 
 from typing import Final
 
@@ -30,6 +30,7 @@ _MAX_RATIO: Final = 3
 
 @rule
 def judge(situation: Situation) -> BoundedHold | None:
+    """Hold a drop in traffic if the service's health checks became just as rare."""
     change, around = situation.change, situation.surroundings
     usual, *later = around.rates(around.probes)
     remaining = 1 - change.share

@@ -1,4 +1,4 @@
-"""The facts about a change from which its holds are decided."""
+"""The context in which the rules decide whether a detected anomaly is harmless."""
 
 import math
 from collections.abc import Callable, Container, Mapping, Sequence
@@ -57,7 +57,9 @@ class Signs(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Situation:
-    """A change, as far as it is known at `now_s`. Its properties read summaries, and block.
+    """A detected anomaly with its history, as far as they are known at `now_s`.
+
+    Its properties read stored histograms, and so block.
 
     Attributes:
         earlier: The changes of its track that have recovered, oldest first.
@@ -83,7 +85,7 @@ class Situation:
 
     @cached_property
     def is_relapse(self) -> bool:
-        """Whether the track has only just recovered from an incident."""
+        """Whether the same anomaly was an incident only shortly before."""
         oldest_s = self.change.start_s - BASELINE_STEPS * self.change.step_s
         return any(each.progress.end_s > oldest_s for each in self.outages)
 
@@ -113,7 +115,7 @@ class Situation:
         return np.asarray(cells[is_during & (cells["level"] >= lowest)])
 
     def observations(self, first_s: float, end_s: float) -> Array:
-        """Return the cells of the track in the steps that overlap a range."""
+        """Return the histogram rows of the quantity that changed, for the steps in a time range."""
         track, step_s = self.change.track, self.step_s
         # Aligned, so that concurrent changes share what has been read.
         block_s = 10 * step_s
@@ -126,7 +128,7 @@ class Situation:
 
     @cached_property
     def activity(self) -> Activity:
-        """The earlier periods in which the track had clearly more requests than now."""
+        """The earlier times at which the service or operation had clearly more requests than now."""
         change = self.change
         cells = self._busy(self.requests(change.start_s - PAST_S, change.start_s))
         starts_s = np.append(cells["start_s"], change.start_s)
@@ -157,7 +159,7 @@ class Situation:
 
     @cached_property
     def is_worker(self) -> bool:
-        """Whether the track had only jobs and background work before it stopped."""
+        """Whether the service or operation ran only jobs and background work before it stopped."""
         change = self.change
         cells = self.surroundings.traffic.requests(change.track)
         ages_s = change.start_s - cells["start_s"]
@@ -166,7 +168,7 @@ class Situation:
 
     @cached_property
     def serves_probes(self) -> bool:
-        """Whether at least half of the usual health checks succeed after the stop."""
+        """Whether at least half of the usual health checks still succeed after other requests stopped."""
         change, around = self.change, self.surroundings
         if not around.probes:
             return False

@@ -22,6 +22,7 @@ _REASON: Final = define(
 
 @rule
 def judge(situation: Situation) -> BoundedHold | None:
+    """Hold a service's silence if its callers or callees show that it still works."""
     change, around = situation.change, situation.surroundings
     if change.track.series.operation:
         return None

@@ -19,6 +19,7 @@ _REASON: Final = define(
 
 @rule
 def judge(situation: Situation) -> BoundedHold | None:
+    """Hold the silence of a service or an operation if its callers no longer try to reach it."""
     change, around = situation.change, situation.surroundings
     if not around.calls:
         return None

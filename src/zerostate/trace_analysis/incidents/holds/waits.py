@@ -36,6 +36,7 @@ _MAX_STREAM_S: Final = 1_800
 
 @rule
 def judge(situation: Situation) -> Iterator[BoundedHold]:
+    """Yield holds for slow requests that resemble the operation's usual long polls or streams."""
     change, usual = situation.change, situation.baseline
     times_s, weights = usual["time_s"], usual["weight"]
     longest_s = float(times_s.max(initial=0))

@@ -1,4 +1,4 @@
-"""Impact: the seconds and the requests that a service lost, added up over all its routes.
+"""The time and the requests that a fault cost a service, added up over all its routes.
 
 A small application has dozens of routes and few requests for each, so a single route can
 show neither when a fault began nor what it depends on.
@@ -56,7 +56,10 @@ _MIN_BUSY_RATIO: Final = 0.8
 
 @dataclass(frozen=True, eq=False)
 class Loss:
-    """The added time and the failures of a set of symptoms, counting each observation once."""
+    """The slow or failed requests of several routes, combined, with the time that they lost.
+
+    An observation that occurs in several of the `symptoms` counts once.
+    """
 
     symptoms: Sequence[Symptom]
 
@@ -106,7 +109,7 @@ class Loss:
 
     @cached_property
     def core(self) -> "Loss":
-        """This loss without the observations whose delay is far below the typical one."""
+        """The same requests, without those whose delay is far below the typical one."""
         least_s = self.delay_s / MINOR_RATIO if self.is_delay else 0
         return self.where([each.delays_s >= least_s for each in self.symptoms])
 
@@ -131,7 +134,7 @@ class Loss:
         return max(each.end_s for each in self.symptoms)
 
     def where(self, masks: Sequence[Array]) -> "Loss":
-        """Keep the rows that a mask for each symptom selects."""
+        """Keep only the selected requests. `masks` has one mask for each of `symptoms`."""
         return Loss(
             [
                 each if mask.all() else replace(each, rows=each.rows[mask])
@@ -141,12 +144,12 @@ class Loss:
         )
 
     def is_far_milder(self, other: "Loss") -> bool:
-        """Return whether requests were only delayed, and by far less than in another loss."""
+        """Return whether these requests were only delayed, and by far less than those of `other`."""
         is_shorter = self.delay_s * MINOR_RATIO <= other.delay_s
         return self.is_delay and is_shorter and self.lost_s < other.lost_s
 
     def may_cause(self, other: "Loss") -> bool:
-        """Return whether this loss is severe enough to have caused `other`.
+        """Return whether these delays or failures are severe enough to have caused those of `other`.
 
         A delay can cause failures only if it is long enough for a backlog or a timeout.
         """
@@ -193,7 +196,10 @@ class Loss:
         return earlier, chances[earlier["series"]]
 
     def coincides(self, other: "Loss") -> bool:
-        """Return whether two losses start or end together, or one is a small part of the other."""
+        """Return whether two sets of affected requests start or end together.
+
+        They also coincide if a far smaller set lies within the time of the other.
+        """
         first, second = sorted((self, other), key=lambda each: each.start_s)
         is_rare = len(second.rows) * _RARER_RATIO <= len(first.rows)
         return second.start_s <= first.end_s and (
@@ -203,6 +209,7 @@ class Loss:
         )
 
     def begins_with(self, timeline: Timeline, other: "Loss") -> bool:
+        """Return whether two sets of affected requests start together, as far as the traffic shows."""
         first, second = sorted((self, other), key=lambda each: each.start_s)
         if second.start_s - first.start_s <= ONSET_S:
             return True
@@ -219,7 +226,7 @@ def typical_delay_s(delays_s: Array, weights: Array) -> float:
 
 
 def by_subsystem(symptoms: Sequence[Symptom]) -> list[list[Symptom]]:
-    """Group the symptoms that differ only in route or database name, largest impact first."""
+    """Group slow or failed requests that differ only in route or database name, largest harm first."""
     pools = defaultdict(list)
     for each in sorted(symptoms, key=lambda each: -each.impact):
         series = each.series._replace(operation="", subsystem="")
@@ -228,7 +235,10 @@ def by_subsystem(symptoms: Sequence[Symptom]) -> list[list[Symptom]]:
 
 
 def losses_of(timeline: Timeline, period: Sequence[Symptom]) -> Iterator[Loss]:
-    """Add up the symptoms of a period by subsystem, unless routes suffer from separate faults."""
+    """Combine concurrent slow or failed requests by the service or dependency where they occur.
+
+    Routes stay apart if they have different errors, or are affected from different times on.
+    """
     for symptoms in by_subsystem(period):
         remainder = [Loss([each]) for each in symptoms]
         while remainder:
@@ -241,6 +251,7 @@ def losses_of(timeline: Timeline, period: Sequence[Symptom]) -> Iterator[Loss]:
 
 @rule
 def _belongs(timeline: Timeline, loss: Loss, part: Loss) -> bool:
+    """Return whether a route's requests (`part`) share the error or the start of those in `loss`."""
     error = loss.error(timeline)
     if error and (other := part.error(timeline)):
         return other == error
@@ -249,7 +260,7 @@ def _belongs(timeline: Timeline, loss: Loss, part: Loss) -> bool:
 
 @rule
 def rare_routes(timeline: Timeline, loss: Loss, main: Symptom) -> Iterator[Symptom]:
-    """Yield the routes that suffer like the main one, but are too rare for an alarm."""
+    """Yield the slow requests of routes that suffer like `main`, but are too rare to be detected."""
     known = {each.code for each in loss.symptoms}
     for code, series in enumerate(timeline.series):
         is_alike = series._replace(operation=main.series.operation) == main.series
@@ -273,7 +284,7 @@ def rare_routes(timeline: Timeline, loss: Loss, main: Symptom) -> Iterator[Sympt
 def timeouts(
     timeline: Timeline, delays: Loss, known: Sequence[Symptom]
 ) -> Iterator[Symptom]:
-    """Yield failures that look like timeouts caused by a slowdown, even if too few for an alarm."""
+    """Yield failures that look like timeouts caused by a slowdown, even if too few to be detected."""
     reported = np.concatenate([timeline.rows[:0], *(e.rows for e in known)])["request"]
     for code, series in enumerate(timeline.series):
         if (series.service, series.server) != (
@@ -321,7 +332,7 @@ def per_request(
 
 
 class Demand(NamedTuple):
-    """The requests of one route, with their share of the service's time, now and before."""
+    """The requests of a route that occupies its service, with their share of its time now and before."""
 
     rows: Array
     share: float

@@ -1,4 +1,4 @@
-"""The facts that describe the incidents of the task network."""
+"""The wording of incidents in the task network, such as a disconnected or slow executor."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -24,7 +24,7 @@ _MAX_MESSAGE_CHARS: Final = 200
 def failure_behind(
     timeline: Timeline, party: str, own: Sequence[Symptom]
 ) -> network_faults.PeerFailure | None:
-    """Return the error that explains the symptoms of one party. A check's is the clearest.
+    """Return the error that explains the failures of one peer, preferring that of a health check.
 
     If one fault has followed another, this is the later one, which is the one to repair.
     """
@@ -36,7 +36,7 @@ def failure_behind(
 def _failed_calls(
     timeline: Timeline, party: str, own: Sequence[Symptom]
 ) -> tuple[Array, Array]:
-    """Return the failed calls of symptoms, and the party's checks among them by start."""
+    """Return the failed calls of a fault, and the peer's health checks among them in time order."""
     parts = [
         network_faults.last_failures(timeline, each)
         if each.effect is Effect.SILENT
@@ -74,7 +74,7 @@ def describe_fault(
     *,
     start_s: float,
 ) -> tuple[Fact, str, Fact]:
-    """Return the subject, the state and the circumstance of an incident's summary."""
+    """Return three parts of a peer incident's summary: who is affected, its state, and the details."""
     checks = _failed_calls(timeline, party, own)[1]
     first_code = _lasting_code(timeline, checks)
     if main.effect in DELAYS and not first_code:

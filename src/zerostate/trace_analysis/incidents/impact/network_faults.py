@@ -1,4 +1,4 @@
-"""What the symptoms of the task network mean: whether they are a fault, whose, and which."""
+"""The rules that decide whether slow or failed calls between peers are a fault, and whose."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -78,7 +78,10 @@ def is_of_network(timeline: Timeline, symptom: Symptom) -> bool:
 
 
 def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
-    """Return the parts of any symptom that the network's ordinary work does not explain."""
+    """Split a peer's slow or failed calls into faults, omitting what ordinary work explains.
+
+    Requests from outside the task network are returned unchanged.
+    """
     if not is_of_network(timeline, symptom):
         return [symptom]
     if symptom.effect is Effect.FAILING:
@@ -106,7 +109,7 @@ def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
 def continues_fault(
     timeline: Timeline, peer: str, earlier: Sequence[Symptom], symptom: Symptom
 ) -> bool:
-    """Return whether a peer's symptom is no new fault, which a lasting slowdown would hide."""
+    """Return whether a peer's newly slow or failed calls belong to its `earlier` fault."""
     start_s = earlier[0].start_s
     if symptom.effect is Effect.FAILING and any(
         start_s < each <= symptom.start_s for each in _recoveries(timeline, peer)[0]
@@ -147,7 +150,7 @@ def _prove_health(passed_s: Sequence[float], failed_s: float) -> bool:
 
 @rule
 def _is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
-    """Return whether a symptom of the network results from ordinary work."""
+    """Return whether slow, failed or missing calls to a peer are normal, as after a clean shutdown."""
     peer, start_s = symptom.series.server, symptom.start_s
     if symptom.effect in (Effect.SLOW, Effect.MORE_CALLS):
         return _is_ordinary_delay(timeline, symptom)
@@ -175,6 +178,7 @@ def _is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
 
 @rule
 def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
+    """Return whether slow calls to a peer are explained by load or block times, or are negligible."""
     if _is_chain(timeline, symptom.series.server):
         return symptom.added_s < LONG_WAIT_S  # Confirmations wait for blocks.
     if not NOTICEABLE_S <= symptom.added_s < _MAX_LOAD_DELAY_S:
@@ -187,6 +191,7 @@ def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
 
 @rule
 def _is_under_load(timeline: Timeline, symptom: Symptom) -> bool:
+    """Return whether clearly more tasks ran while calls were slow than before."""
     start_s, last_s = symptom.start_s, symptom.last_s
     periods_s = (start_s, last_s), (start_s - BASELINE_S, start_s)
     now, before = (
@@ -199,7 +204,7 @@ def _is_under_load(timeline: Timeline, symptom: Symptom) -> bool:
 
 
 def _delayed_share(timeline: Timeline, symptom: Symptom, hop: str) -> float:
-    """Of the executors whose routes branch off at a hop, return the share with a similar delay."""
+    """Return the share of the other executors behind a requester or relay that have a similar delay."""
     own = symptom.series
 
     def branches_off(other: Series) -> bool:
@@ -312,7 +317,7 @@ def _hops(timeline: Timeline, peer: str) -> list[str]:
 
 @rule
 def _has_failed(timeline: Timeline, hop: str, symptom: Symptom) -> bool:
-    """Return whether the link of a hop failed for about as long as a symptom lasted."""
+    """Return whether a requester's or relay's own link was down while calls through it were affected."""
     period_s = symptom.start_s - ONSET_S, symptom.end_s + ONSET_S
     rows = _calls(timeline, period_s, server=hop)
     is_of_link = np.array([e.error.startswith(_LINK_ERRORS) for e in timeline.labels])

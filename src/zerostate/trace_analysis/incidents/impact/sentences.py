@@ -1,4 +1,4 @@
-"""The choice of the facts that describe a symptom, and of those that fit into a summary."""
+"""The choice of the statements that describe slow or failed requests, and that fit into a summary."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -31,7 +31,7 @@ def typical(rows: Array, field: str) -> float:
 
 
 def describe(labels: Sequence[Label], symptom: Symptom) -> Fact:
-    """Return how the rows of a symptom differ from the usual ones."""
+    """Return a statement of how affected requests differ from usual ones, such as in their duration."""
     series, effect, operation = symptom.series, symptom.effect, symptom.series.operation
     rows, usual = symptom.rows, symptom.baseline
     label = label_of(labels, rows, symptom.delays_s if effect is Effect.SLOW else None)
@@ -70,7 +70,7 @@ def summary_of(
     *,
     has_error: bool = False,
 ) -> str:
-    """Return what was measured, and then the reasons that fit.
+    """Join an incident's summary: what was measured, and then as many reasons as fit its length.
 
     `has_error` means that the observation quotes an error, which says more than a log record.
     """
@@ -94,7 +94,7 @@ def released_summary_of(
 
 
 def _has_essential(reasons: Sequence[Reason], *, has_error: bool) -> bool:
-    """Return whether the first reason gets room, even at the cost of the observation."""
+    """Return whether the first reason must be in the summary, even if other text is cut for it."""
     return bool(reasons) and not (
         reasons[0].is_stated or (has_error and reasons[0].kind == "log")
     )

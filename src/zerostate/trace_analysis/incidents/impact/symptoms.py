@@ -1,4 +1,4 @@
-"""The requests behind a change, read from the spans around its start."""
+"""The individual requests behind a detected anomaly, read from the spans around its start."""
 
 import re
 from collections import defaultdict
@@ -62,7 +62,7 @@ class Symptom:
 
     @property
     def is_unanswered(self) -> bool:
-        """Whether a traced callee recorded no span for most of these calls."""
+        """Whether most of these calls went to a traced service that recorded no span for them."""
         return self.series.signal is Signal.TRANSIT and median(self.rows["callee"]) < 0
 
     @property
@@ -90,7 +90,7 @@ class Symptom:
 
     @property
     def last_s(self) -> float:
-        """The time of the last observation, or the end of a silence."""
+        """The start of the last affected request or, if requests are missing, the end of that gap."""
         return max(float(self.rows["start_s"][-1]), self.until_s)
 
     @property
@@ -129,12 +129,12 @@ class Symptom:
 
     @cached_property
     def delays_s(self) -> Array:
-        """The time that each row lost."""
+        """The seconds by which each observation exceeded the usual duration."""
         return np.asarray(np.maximum(self._times_s - self.usual_s, 0))
 
     @cached_property
     def impact(self) -> float:
-        """The seconds that were lost, with the costs of failures."""
+        """The total harm in seconds: the added time, plus a fixed cost for each failure."""
         costs = self.delays_s + (
             0 if self.effect in DELAYS else failure_costs_s(self.rows)
         )
@@ -164,7 +164,7 @@ def label_of(
 
 
 def symptoms(timeline: Timeline, changes: Sequence[Change]) -> list[Symptom]:
-    """Return the symptoms of changes, one for each series that has abnormal requests."""
+    """Find the abnormal requests behind detected changes, separately by operation and dependency."""
     found: list[Symptom] = []
     for change in changes:
         if change.track.effect is Effect.SILENT:
@@ -198,7 +198,7 @@ def _of_silence(timeline: Timeline, change: Change) -> Iterator[Symptom]:
 
 @rule
 def _is_start_up(timeline: Timeline, change: Change, runs: Array) -> bool:
-    """Return whether the runs of a supposed job only preceded the requests of several servers."""
+    """Return whether a supposed periodic job is only work that each server does when it starts."""
     origins = np.unique(runs["origin"]).tolist()
     if not (
         change.track.series.operation and runs["is_job"].all() and len(origins) > 1
@@ -225,7 +225,7 @@ class _Member(NamedTuple):
 
 
 def _members(timeline: Timeline, change: Change) -> list[_Member]:
-    """Return the series that take part in a change."""
+    """Return each operation and dependency that a change affects, with its abnormal and healthy rows."""
     track, limits = change.track, dict(change.limits)
     is_whole = track.series.signal is Signal.REQUEST
     levels = {}
@@ -272,9 +272,9 @@ def _of_subsystem(timeline: Timeline, change: Change) -> Iterator[Symptom]:
 
 
 def _of_requests(timeline: Timeline, change: Change) -> Iterator[Symptom]:
-    """Yield the symptoms of slow or failed requests, at the call or code that accounts for them.
+    """Yield slow or failed requests, each set attributed to the call or code that accounts for it.
 
-    If no single part of their traces does, the symptom is attributed to the requests' own service.
+    If no single part of their traces does, they are attributed to their own service.
     """
     effect = change.track.effect
     for code, abnormal, healthy in _members(timeline, change):
@@ -308,7 +308,7 @@ def _is_other_route(
 
 
 def _below(timeline: Timeline, requests: Array) -> Array:
-    """Return the rows of requests and of all that they called, except for their messages."""
+    """Return the measurements of requests and of everything that they called and waited for."""
     rows = timeline.rows[np.isin(timeline.rows["trace_low"], requests["trace_low"])]
     is_message = np.array(
         [e.signal in (Signal.QUEUE, Signal.RECEIPT) for e in timeline.series]
@@ -328,7 +328,7 @@ def _below(timeline: Timeline, requests: Array) -> Array:
 def _located(
     timeline: Timeline, change: Change, abnormal: Array, healthy: Array
 ) -> Symptom | None:
-    """Return the series that accounts for most of the difference between two sets of requests."""
+    """Return the call or code that accounts for most of the difference from healthy requests."""
     effect, size = change.track.effect, len(timeline.series)
     if effect is Effect.SLOW and min(len(healthy), len(abnormal)) < MIN_AFFECTED:
         return None
@@ -396,7 +396,7 @@ def measured(rows: Array, signal: Signal, effect: Effect) -> tuple[Array, Array]
 
 
 def fails_with(timeline: Timeline, symptom: Symptom, pattern: str) -> bool:
-    """Return whether a pattern matches the errors of most of a symptom's failures."""
+    """Return whether a regular expression matches the errors of most of the failed requests."""
     codes, counts = np.unique(symptom.rows["label"], return_counts=True)
     matches = sum(
         count

@@ -1,4 +1,4 @@
-"""The changes that are explained together, and the minutes whose spans are read for them."""
+"""The choice of the anomalies to diagnose together, and of the minutes whose spans are read."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -24,7 +24,7 @@ _MAX_FURTHER_SPANS: Final = 30_000
 
 
 def clusters(changes: Iterable[Change]) -> Iterator[list[Change]]:
-    """Group the changes that are explained together, because they may share a cause."""
+    """Group detected changes that start close together in one environment, and so may share a cause."""
     by_environment = defaultdict(list)
     for change in sorted(changes, key=lambda each: (each.start_s, each.key)):
         by_environment[change.track.series.environment].append(change)

@@ -1,4 +1,4 @@
-"""The holds of the changes whose spans show no incident."""
+"""The holds for detected anomalies whose spans turned out to show no incident."""
 
 from collections.abc import Iterable, Mapping
 from typing import Final

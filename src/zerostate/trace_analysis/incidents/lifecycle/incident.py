@@ -1,4 +1,4 @@
-"""Incidents: the episodes of one fault, brought up to date with the progress of their changes."""
+"""An incident: all occurrences of one fault, with its current status, counts and causes."""
 
 import hashlib
 import math
@@ -64,7 +64,7 @@ class Severity(NamedTuple):
 
 @dataclass(frozen=True)
 class Incident:
-    """The episodes of one fault, by start, and their changes.
+    """The occurrences (`episodes`) of one fault by start, and the changes that revealed them.
 
     Attributes:
         witnessed_s: For its open silences, the time of the latest other telemetry.
@@ -149,7 +149,7 @@ class Incident:
 
     @cached_property
     def main(self) -> Episode:
-        """The episode that describes the incident.
+        """The occurrence of the fault whose diagnosis describes the incident.
 
         This is the largest one, or its last minutes if the incident is open and the fault has
         changed.
@@ -206,7 +206,7 @@ class Incident:
 
     @cached_property
     def periods_s(self) -> list[tuple[float, float]]:
-        """The starts and ends of the episodes, joined where they overlap."""
+        """The time ranges in which the fault occurred, joined where they overlap or nearly do."""
         periods: list[tuple[float, float]] = []
         for episode in self.episodes:
             start_s, end_s = episode.start_s, self._end_of(episode)
@@ -261,7 +261,7 @@ class Incident:
 
     @cached_property
     def _open(self) -> list[Change]:
-        """The changes that keep the incident open.
+        """The ongoing anomalies that keep the incident open.
 
         A rarely used operation that looks healthy again does not, once the others have recovered.
         """
@@ -340,9 +340,9 @@ class Incident:
 
     @property
     def counted(self) -> Sequence[Episode]:
-        """The episodes whose requests are added up.
+        """The occurrences of the fault whose requests are added up.
 
-        Minor episodes would count requests twice, so they are used only if there are no others.
+        Minor ones would count requests twice, so they are used only if there are no others.
         """
         return [each for each in self.episodes if not each.is_minor] or self.episodes
 
@@ -425,7 +425,7 @@ def extent_s(changes: Sequence[Change]) -> tuple[float, float]:
 
 
 def _is_outweighed(change: Change, changes: Sequence[Change]) -> bool:
-    """Return whether a rare series looks healthy again, and far busier ones have recovered."""
+    """Return whether a rarely used operation looks healthy again, and far busier ones have recovered."""
     recovered = sum(
         each.progress.weight
         for each in changes
@@ -437,5 +437,5 @@ def _is_outweighed(change: Change, changes: Sequence[Change]) -> bool:
 
 
 def _is_sole(change: Change, changes: Sequence[Change]) -> bool:
-    """Return whether every other change of the incident is still open, or ended before this one."""
+    """Return whether every other anomaly of the incident is still going on, or ended before this one."""
     return all(each.is_open or reach_s(each) < reach_s(change) for each in changes)

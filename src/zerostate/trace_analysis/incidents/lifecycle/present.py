@@ -1,7 +1,7 @@
-"""The comparison of a long episode with its latest minutes, so that it describes the present.
+"""The second diagnosis of a long fault from its latest minutes, so that it describes the present.
 
-The spans of its first minutes explain an episode. Later, its error or its tenant may change,
-and one of its changes may outlast the supposed cause.
+A fault is first diagnosed from the spans of its first minutes. Later, its error or its tenant
+may change, and one of its effects may outlast the supposed cause.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -58,7 +58,7 @@ def latest_period(cluster: Sequence[Change]) -> tuple[list[Change], tuple[int, i
 def without_later_faults(
     latest: Sequence[Episode], cluster: Sequence[Change], explained: Sequence[Episode]
 ) -> list[Episode]:
-    """Drop the `latest` episodes of long changes if they only repeat a later, known slowdown."""
+    """Drop the diagnoses of a long fault's last minutes that only repeat a later, known slowdown."""
     return [
         each
         for each in latest
@@ -81,10 +81,10 @@ def up_to_date(
     changes: Mapping[str, Change],
     witnessed_s: Mapping[str, float],
 ) -> Iterator[Episode]:
-    """Yield the episodes of related changes, corrected by the diagnosis of their last minutes.
+    """Yield the diagnoses of related anomalies, corrected by those of their last minutes.
 
-    A change gets an episode of its own if it has outlasted its cause, or if it was harmless
-    only at first.
+    An anomaly is reported separately if it has outlasted its cause, or was harmless only at
+    first.
     """
     unowned = set(changes).intersection(k for each in latest for k in each.changes)
     for episode in episodes:
@@ -123,7 +123,7 @@ def _outlasts(
     own: Sequence[Change],
     witnessed_s: Mapping[str, float],
 ) -> bool:
-    """Return whether a change went on long after those of the episode's cause."""
+    """Return whether an anomaly went on long after the fault to which it was attributed had ended."""
     series, effect, *_ = change.track
     servers = episode.subsystem, episode.track.series.server
     is_silent = effect is Effect.SILENT

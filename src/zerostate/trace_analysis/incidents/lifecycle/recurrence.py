@@ -1,4 +1,4 @@
-"""The merging of the episodes of one fault into an incident."""
+"""The merging of repeated occurrences of one fault into one incident."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -41,9 +41,10 @@ def assemble(
     latest: Iterable[Episode],
     records: Iterable[Record],
 ) -> list[Incident]:
-    """Merge episodes into incidents. Both mappings are by the keys of changes.
+    """Merge the occurrences of each fault into an incident.
 
-    `latest` are the episodes of the last minutes of long changes.
+    Both mappings are by the keys of detected changes. `latest` has the diagnoses of the last
+    minutes of long faults.
     """
     extents_s = {
         (each.marks[0], each.start_s): each.end_s
@@ -90,7 +91,7 @@ def assemble(
 
 
 def _distinct(episodes: Iterable[Episode]) -> list[Episode]:
-    """Return the episodes in order of start, merging duplicates that different changes led to."""
+    """Return diagnoses in order of start, merging those that describe the same occurrence of a fault."""
     found: list[Episode] = []
     positions: dict[object, int] = {}
     for episode in sorted(episodes, key=lambda each: (each.start_s, each.changes)):
@@ -147,7 +148,7 @@ def _as_recorded(
 
 @rule
 def _continues(last: Episode, end_s: float, later: Incident) -> bool:
-    """Return whether `later` continues the incident that ended at `end_s` with the episode `last`."""
+    """Return whether `later` is a recurrence of the fault `last`, whose incident ended at `end_s`."""
     episode, pause_s = later.main, later.start_s - end_s
     gap_s = min(
         (e.usual_gap_s for e in later.changes if e.track.effect is not Effect.SILENT),
@@ -186,7 +187,7 @@ def _has_subject_of(episode: Episode, other: Episode) -> bool:
 
 @rule
 def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
-    """Return whether two episodes of one subsystem have the same reason."""
+    """Return whether two faults of one service or dependency, `pause_s` apart, have the same reason."""
     is_deployment = Mechanism.DEPLOYMENT in (episode.mechanism, last.mechanism)
     if episode.effect is not last.effect:
         is_separate = is_deployment or (
@@ -223,7 +224,7 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
 
 
 def _is_beside(last: Episode, episode: Episode) -> bool:
-    """Return whether a later episode affects only other operations of the same service."""
+    """Return whether a later fault affects only other operations of the same service."""
     service = episode.chart.series.service
     earlier, later = (
         {e.operation for e in each.operations if e.service == service}
@@ -252,7 +253,7 @@ def _leads_to(last: Episode, episode: Episode) -> bool:
 
 
 def _is_added(last: Episode, episode: Episode, pause_s: float) -> bool:
-    """Return whether an episode may be another fault on top of one that has not ended."""
+    """Return whether `episode` may be another fault on top of `last`, which has not ended."""
     if episode.effect not in DELAYS:
         low, high = sorted((last.failed_share, episode.failed_share))
         return pause_s < -ONSET_S or 0 < HARM_RATIO * low <= high
@@ -272,14 +273,14 @@ def _reasons_of(episode: Episode) -> set[tuple[str, str]]:
 
 @rule
 def _have_other_reasons(one: Episode, other: Episode) -> bool:
-    """Return whether two episodes are both explained, and no reason applies to both."""
+    """Return whether two faults both have known reasons, and none applies to both."""
     keys, other_keys = _reasons_of(one), _reasons_of(other)
     return bool(keys and other_keys) and keys.isdisjoint(other_keys)
 
 
 @rule
 def _follows_rollback(release: Episode, episode: Episode) -> bool:
-    """Return whether the version that an episode blames served none of a later one's requests."""
+    """Return whether a later fault occurred after the version blamed in `release` was rolled back."""
     # The process with the most affected requests comes first.
     blamed = {(each.service, each.version) for each in release.origins[:1]}
     serving = {(each.service, each.version) for each in episode.origins}

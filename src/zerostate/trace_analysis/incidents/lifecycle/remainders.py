@@ -1,6 +1,7 @@
-"""The matching of secondary changes, such as slow requests or logged errors, with incidents.
+"""The matching of unspecific anomalies, such as slow requests or logged errors, with incidents.
 
-They can confirm an incident's recovery. Any part that no incident explains is examined separately.
+They can confirm an incident's recovery. Any part that no incident explains is diagnosed
+separately.
 """
 
 from bisect import bisect_right
@@ -77,7 +78,7 @@ class _Cover(NamedTuple):
 
 
 def _added_s(change: Change) -> float:
-    """Return the delay of the requests that raised the alarm of a change."""
+    """Return by how much the requests that revealed a slowdown exceeded their usual duration."""
     usual = np.frombuffer(change.baseline, CELL)
     return change.checkpoints[0].recent_s - quantile(usual["time_s"], usual["weight"])
 
@@ -160,7 +161,7 @@ def harmless_incidents(episodes: Iterable[Episode]) -> Iterator[Incident]:
 def unexplained(
     changes: Iterable[Change], incidents: Sequence[Incident], history: History
 ) -> Iterator[Change]:
-    """Yield the parts of secondary changes that none of the incidents accounts for."""
+    """Yield the parts of unspecific anomalies, such as logged errors, that no incident accounts for."""
     covers = defaultdict(list)
     names = defaultdict(list)
     for incident in incidents:
@@ -219,6 +220,7 @@ def _outages_of_callees(
 def _remainders(
     change: Change, covers: Sequence[tuple[float, float]], history: History
 ) -> Iterator[Change]:
+    """Yield the substantial parts of an anomaly that lie outside the time ranges in `covers`."""
     if not covers:
         yield change
         return
@@ -242,7 +244,7 @@ def _remainders(
 
 
 def _weight_by(change: Change, at_s: float, history: History) -> float:
-    """Return the weight of the abnormal observations of a change up to a time."""
+    """Return the estimated number of abnormal observations of a change up to the time `at_s`."""
     times_s = [change.start_s - 1, *(each.last_s for each in change.checkpoints)]
     weights = [0, *(each.weight for each in change.checkpoints)]
     at = bisect_right(times_s, at_s) - 1
@@ -258,7 +260,7 @@ def _weight_by(change: Change, at_s: float, history: History) -> float:
 
 
 def _part(change: Change, first_s: float, last_s: float, history: History) -> Change:
-    """Return a change that is cut to a period."""
+    """Return a copy of a detected change that is cut to a time range."""
     earlier, total = (_weight_by(change, each, history) for each in (first_s, last_s))
     progress = change.progress._replace(weight=total - earlier)
     if last_s < progress.last_s:

@@ -1,7 +1,7 @@
 """The lifecycle of incidents: the only code that opens, merges, splits and closes them.
 
-Each round assembles the incidents from their changes again. A record gives one of them its
-lasting identity, and stores the transitions from which notifications are sent.
+Each run of the evaluation assembles the incidents from scratch. A stored `Record` gives each a
+lasting id, and keeps the transitions from which notifications are sent.
 """
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
@@ -69,7 +69,7 @@ _WAITS_S: Final = {
 
 
 class Transition(NamedTuple):
-    """An event of an incident.
+    """An event in the life of an incident, such as its opening, its escalation or its end.
 
     Attributes:
         sequence: A number that grows with each transition, also after a loss of the records.
@@ -127,9 +127,9 @@ class Record:
 
 @final
 class Round:
-    """One update of the records.
+    """One update of the stored incidents, from those that the latest evaluation has found.
 
-    `is_current` means that all telemetry has been evaluated. Otherwise nothing ends.
+    `is_current` means that all telemetry has been evaluated. Otherwise no incident is closed.
     """
 
     def __init__(
@@ -316,7 +316,7 @@ class Round:
 
 
 def _derived_ids(incidents: Sequence[Incident]) -> list[str]:
-    """Return distinct ids. Two incidents of a subsystem may have their alarms in one step."""
+    """Return a distinct id for each incident, even if two of one service were detected together."""
     keys: dict[str, None] = {}
     for each in incidents:
         keys[_unused(each.derived_id, keys)] = None
@@ -331,6 +331,7 @@ def _unused(key: str, used: Container[str]) -> str:
 
 @rule
 def _worsening(reported: Severity, now: Severity) -> Kind | None:
+    """Return the transition that is due if an incident is much worse than last reported, or None."""
     is_outage = now.failed_share >= max(CERTAIN_SHARE, 2 * reported.failed_share)
     if now.is_failing and (is_outage or not reported.is_failing):
         return Kind.ESCALATED
@@ -365,7 +366,7 @@ def _marks(incident: Incident) -> tuple[str, ...]:
 
 
 def _seen(record: Record, incident: Incident, key: str) -> Record:
-    """Bring the attributes by which an incident is recognised up to date."""
+    """Update the times, ids and hashes by which a stored record recognises its incident."""
     period_s = incident.start_s, incident.end_s
     is_known = key == record.id or key in record.aliases
     marks = _marks(incident)
@@ -417,8 +418,8 @@ def _seniority(record: Record) -> tuple[bool, bool, float, str]:
 def _successor(record: Record, incidents: Sequence[Incident]) -> int | None:
     """Return the index of the incident that best continues a record whose id no longer matches.
 
-    The same subsystem and start are preferred, then the most shared tracks. Return None without a
-    match.
+    The same cause and start are preferred, and then the most shared anomalies. Return None
+    without a match.
     """
 
     def candidates() -> Iterator[tuple[bool, int, float, int]]:

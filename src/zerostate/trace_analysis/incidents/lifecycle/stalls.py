@@ -120,7 +120,7 @@ def _scattered(incident: Incident) -> Hold | None:
 
 
 def prolonged(hold: Hold, incident: Incident, now_s: float) -> Hold:
-    """Extend the hold of a brief slowdown that seems over, until later requests confirm its end."""
+    """Keep deferring the notification of a slowdown that seems over, until requests confirm its end."""
     if (
         hold.rule in (_RULE, _MINOR_RULE)
         and hold.until_s < now_s <= incident.ongoing_until_s

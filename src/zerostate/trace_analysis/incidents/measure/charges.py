@@ -1,4 +1,4 @@
-"""Charges: what each request spent on each subsystem, and whether that failed."""
+"""The tables of what each request spent on its own code, on each callee and in queues."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -31,7 +31,7 @@ class Signal(StrEnum):
 
 
 class Series(NamedTuple):
-    """The use of one subsystem by one operation."""
+    """One measured part of an operation, such as the time that ``GET /cart`` spends calling Redis."""
 
     environment: str
     service: str
@@ -111,7 +111,7 @@ class Charges:
         return np.asarray(matches[self.rows["series"]])
 
     def compacted(self) -> Self:
-        """Drop the series and origins that no row refers to."""
+        """Drop the entries of the lookup lists `series` and `origins` that no row refers to."""
         rows = self.rows.copy()
         series, rows["series"] = np.unique(rows["series"], return_inverse=True)
         origins = np.union1d(rows["origin"], rows["callee"][rows["callee"] >= 0])

@@ -1,4 +1,4 @@
-"""The division of each request's time and failures among the subsystems that it used."""
+"""The division of each request's time and failures among its own code, its callees and queues."""
 
 import re
 from typing import Final

@@ -75,7 +75,8 @@ def deviations(
 ) -> Iterator[Deviation]:
     """Yield the warnings that are new, and the log messages that are missing, in selected requests.
 
-    Both arguments hold the selection, then the baseline. The timelines must have the same series.
+    Both arguments are pairs: the selected requests, then those with which they are compared.
+    The timelines must have the same series.
     """
     selection, baseline = timelines
     # The records of other traces may be sampled out, late, or beyond a limit.

@@ -1,4 +1,4 @@
-"""The waits of messages, from the summaries of the minutes around them."""
+"""The time that messages wait in queues, found by matching producers and consumers across minutes."""
 
 from collections.abc import Mapping
 from typing import Final

@@ -70,7 +70,7 @@ _GIGAFUEL: Final = 10**9
 
 
 def charges_with_tasks(spans: Spans) -> Charges:
-    """Charge any spans, of which those of the task network are first made conventional."""
+    """Divide each request's time among what it used, treating the network's tasks as requests."""
     rows = spans.rows
     is_peer = np.array([bool(each.peer) for each in spans.origins], bool)
     if not is_peer.any():
@@ -166,7 +166,7 @@ def _causal_parents(spans: Spans, names: Array) -> Array:
 
 
 def _role(shape: Shape) -> Shape | None:
-    """Return a span of the network as a request or a call, or None if it is neither."""
+    """Return how a span of the task network counts, as a request or a call, or None if it is neither."""
     name, facts = shape.name, shape.network
     if facts is None:
         return None
@@ -239,7 +239,7 @@ def _with_fuel_of_backups(
 
 
 def _size_class(fuel: float) -> str:
-    """Name the executions of a program whose times can be compared."""
+    """Return a name that the executions of a program share if their durations can be compared."""
     if fuel >= _MIN_FUEL:
         return PER_GIGAFUEL
     if fuel >= _NEGLIGIBLE_FUEL:
@@ -248,7 +248,7 @@ def _size_class(fuel: float) -> str:
 
 
 def _without_upkeep(charges: Charges, keys: Array) -> Charges:
-    """Keep the calls that the network makes outside of tasks, but not as requests."""
+    """Stop counting the network's own upkeep, such as health checks, as requests, but keep its calls."""
     rows = charges.rows
     # Idle peers leave no series, and NumPy takes an empty list for numbers.
     operations = np.array([e.operation for e in charges.series], str)[rows["series"]]

@@ -1,4 +1,7 @@
-"""The requests of many traces in columns, as `requests.model` defines and explains them."""
+"""The boundaries, names and outcomes of the requests in many traces, computed with NumPy.
+
+`requests.model` defines the same rules for a single trace.
+"""
 
 from functools import cached_property
 from typing import Final, final
@@ -35,7 +38,9 @@ _WITHDRAWN: Final = "a cancellation"
 
 @final
 class RequestColumns:
-    """Arrays with an element for each span. A span without a parent is its own parent.
+    """The request to which each span belongs and its outcome, as arrays with an element per span.
+
+    A span without a parent is its own parent.
 
     Attributes:
         entries: The index of the span at which its work entered the service.

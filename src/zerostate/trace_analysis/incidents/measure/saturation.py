@@ -110,7 +110,7 @@ def describes(owner: Origin, origin: Origin) -> bool:
 
 @final
 class Meters:
-    """The values of `METERS` over time, by the resource that reported them."""
+    """The resource metrics, such as CPU and memory usage, of each process and host over time."""
 
     def __init__(self, readings: Iterable[MetricReading] = ()) -> None:
         by_name = defaultdict[str, dict[tuple[str, ...], list[MetricReading]]](dict)

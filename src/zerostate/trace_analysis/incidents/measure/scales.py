@@ -25,7 +25,7 @@ class Scale(NamedTuple):
         return np.asarray(levels, np.int64)
 
     def value(self, levels: Array | float) -> Array:
-        """Return the lower bound of each level."""
+        """Return the lower bound of each histogram bucket."""
         return np.asarray(self.margin * 2.0 ** (levels / LEVELS_PER_OCTAVE - 2))
 
 

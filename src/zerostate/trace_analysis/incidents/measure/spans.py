@@ -1,4 +1,4 @@
-"""The spans of many traces as columns, reduced to the facts that attribution needs."""
+"""The spans of many traces as NumPy columns, with only the fields that diagnosis needs."""
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -137,7 +137,7 @@ class PeerFacts(NamedTuple):
 
 
 class Shape(NamedTuple):
-    """What similar spans have in common.
+    """The fields that similar spans share, such as name, kind and callee, stored once for all of them.
 
     Attributes:
         text: The template of a call, or else the name.

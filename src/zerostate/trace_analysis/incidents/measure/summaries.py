@@ -1,4 +1,4 @@
-"""Mergeable summaries of requests: a histogram for each series and step."""
+"""The histograms from which anomalies are detected, for each operation, callee and time step."""
 
 import math
 from collections import defaultdict
@@ -26,7 +26,7 @@ _MAX_FREQUENT_OPERATIONS: Final = 500
 
 
 class Flag(IntFlag):
-    """The fields of `CHARGE` by which cells are kept apart."""
+    """The boolean properties of requests, such as failure, that get separate histogram rows."""
 
     FAILED = 1
     REQUEST_FAILED = 2
@@ -76,7 +76,7 @@ NO_MESSAGES: Final = np.empty(0, MESSAGE)
 
 
 class Summary(NamedTuple):
-    """Rows of `CELL` and of `MESSAGE`, and the series that they index."""
+    """The histograms of a time range (`CELL` rows), its messages (`MESSAGE` rows), and their series."""
 
     series: Sequence[Series] = ()
     cells: Array = NO_CELLS
@@ -96,7 +96,7 @@ class Summary(NamedTuple):
         )
 
     def since(self, first_s: float, end_s: float = math.inf) -> Self:
-        """Keep the cells that start in a range. Adjacent ones are not copied."""
+        """Keep the histogram rows that start in a time range. Adjacent ones are not copied."""
         starts_s = self.cells["start_s"]
         is_inside = (starts_s >= first_s) & (starts_s < end_s)
         first = int(is_inside.argmax()) if len(starts_s) else 0
@@ -106,11 +106,11 @@ class Summary(NamedTuple):
         return self._replace(cells=self.cells.compress(is_inside))
 
     def has_signal(self, *signals: Signal) -> Array:
-        """Return a mask of the series."""
+        """Return a mask of the series that measure one of `signals`, such as calls or queue waits."""
         return np.array([each.signal in signals for each in self.series], bool)
 
     def coarsened(self, step_s: int) -> Self:
-        """Merge the cells into longer steps, and drop the messages."""
+        """Merge the histograms into longer time steps, and drop the messages."""
         return type(self)(self.series, merge_cells(self.cells, step_s))
 
     def rounded(self) -> Self:
@@ -125,7 +125,7 @@ class Summary(NamedTuple):
         return self._replace(cells=cells)
 
     def split(self, length_s: int) -> Iterator[tuple[int, Self]]:
-        """Yield the number and the summary of each period that has any rows.
+        """Divide the histograms into equal time ranges, and yield each non-empty one with its number.
 
         The rows are in a canonical order, so equal contents give equal bytes.
         """
@@ -179,7 +179,7 @@ def last_starts_s(cells: Array) -> Array:
 
 
 def merge_cells(cells: Array, step_s: float) -> Array:
-    """Merge the cells of each series and step that have the same levels and flags."""
+    """Add up the histogram rows that have the same series, time step, buckets and flags."""
     if not len(cells):
         return cells
     steps = (cells["start_s"] // step_s).astype(np.int64)
@@ -199,7 +199,7 @@ def merge_cells(cells: Array, step_s: float) -> Array:
 
 
 def cells_of(rows: Array) -> Array:
-    """Return one cell for each row of `CHARGE`, at the start of its request."""
+    """Convert each measurement of a request (a `CHARGE` row) to a histogram row with a count of one."""
     cells = np.zeros(len(rows), CELL)
     for name in ("series", "weight", "request_time_s", "calls"):
         cells[name] = rows[name]
@@ -218,7 +218,7 @@ def cells_of(rows: Array) -> Array:
 
 
 def as_requests(own: Array) -> Array:
-    """Return rows of `Signal.OWN` with the time and the outcome of their whole requests."""
+    """Convert measurements of a service's own code to the duration and outcome of entire requests."""
     rows = own.copy()
     rows["time_s"] = np.where(own["is_open_ended"], np.nan, own["request_time_s"])
     rows["failed"] = own["request_failed"]
@@ -226,7 +226,10 @@ def as_requests(own: Array) -> Array:
 
 
 def summarise(charges: Charges) -> Summary:
-    """Summarise the charges of entire minutes. `messages.queue_cells` adds the queues."""
+    """Build the histograms of entire minutes from per-request measurements, without queue waits.
+
+    `messages.with_queue_cells` adds those.
+    """
     series = {each: code for code, each in enumerate(charges.series)}
     rows = charges.rows
     is_own = charges.has_signal(Signal.OWN)

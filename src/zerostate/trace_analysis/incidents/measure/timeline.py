@@ -161,11 +161,11 @@ class Timeline:
         return np.arange(*self._bounds[code : code + 2])
 
     def of(self, code: int) -> Array:
-        """Return the rows of a series."""
+        """Return the measurements of the series `code`, one per request, in time order."""
         return self.rows[self._bounds[code] : self._bounds[code + 1]]
 
     def during(self, code: int, start_s: float, end_s: float) -> Array:
-        """Return the rows of a series that start in an inclusive range."""
+        """Return the measurements of the series `code` that start in an inclusive time range."""
         rows = self.of(code)
         first, last = np.searchsorted(rows["start_s"], (start_s, end_s + 1e-6))
         return rows[first:last]

@@ -1,4 +1,4 @@
-"""Tracks: the sets of series that are tested together for one effect."""
+"""The quantities that detection tests, such as one route's latency or the failures of all Redis calls."""
 
 from collections.abc import Iterator
 from enum import StrEnum
@@ -28,6 +28,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import STEP_S
 
 
 class Effect(StrEnum):
+    """A way in which requests can be abnormal."""
+
     SLOW = "slow"
     FAILING = "failing"
     MORE_CALLS = "more_calls"
@@ -47,7 +49,10 @@ DELAYS: Final = (Effect.SLOW, Effect.MORE_CALLS)
 
 
 class Track(NamedTuple):
-    """An effect on one series, or on all users of a subsystem if it `is_pooled`.
+    """One question that detection keeps testing, such as "are the Redis calls of ``GET /cart`` slow?".
+
+    If it `is_pooled`, it covers all users of a service or dependency, so that operations with
+    too few requests are tested together.
 
     Attributes:
         symptom: The name of a symptom whose changes describe themselves, without spans.
@@ -59,7 +64,7 @@ class Track(NamedTuple):
     symptom: str = ""
 
     def covers(self, series: Series) -> bool:
-        """Return whether the observations of a series belong to this track."""
+        """Return whether the measurements of `series` are among those that this track tests."""
         return self in tracks_of(series, self.effect)
 
 
@@ -91,7 +96,7 @@ def effects_at(step_s: int) -> list[Effect]:
 
 
 def tracks_of(series: Series, effect: Effect) -> tuple[Track, ...]:
-    """Return the track of a series, and that of its subsystem if rare users are pooled."""
+    """Return the tests that include a series: its own, and any joint one of all users of its callee."""
     if series.signal not in SIGNALS.get(effect, ()):
         return ()
     if effect is Effect.FAILING and series.signal is Signal.TRANSIT:
@@ -139,7 +144,7 @@ def min_rise(track: Track, step_s: int) -> float:
 
 
 def levels_of(summary: Summary, effect: Effect) -> Array:
-    """Return the level of each cell for an effect, or -1 if it has none."""
+    """Return each histogram row's bucket when testing for `effect`, or -1 if the row does not count."""
     cells = summary.cells
     if effect in OUTCOMES:
         flag = Flag.FAILED if effect is Effect.FAILING else Flag.REJECTED
@@ -158,7 +163,7 @@ def levels_of(summary: Summary, effect: Effect) -> Array:
 
 
 class Observer:
-    """The cells of a summary by track, with the level of one effect as their ``level``."""
+    """The histogram rows that each test of one effect, such as slowness, examines."""
 
     def __init__(self, summary: Summary, effect: Effect) -> None:
         self._summary, self._effect = summary, effect
@@ -176,7 +181,7 @@ class Observer:
         return levels_of(self._summary, self._effect)
 
     def active(self, since_s: float) -> Iterator[Track]:
-        """Yield the tracks with an observation since a time that could be abnormal."""
+        """Yield the tests that have had a possibly abnormal observation since a time."""
         recent = self._summary.since(since_s)
         is_high = levels_of(recent, self._effect) >= TIME.level(TIME.margin)
         codes = set(np.unique(recent.cells["series"][is_high]).tolist())
@@ -186,10 +191,10 @@ class Observer:
                 yield track
 
     def of(self, track: Track) -> Array:
-        """Return the observations of a track in time order.
+        """Return the histogram rows that one test examines, in time order.
 
-        Events outside of requests, such as log records, are set against the work of
-        their service, which has level 0.
+        Events outside of requests, such as log records, are mixed with the requests of their
+        service, which count as normal observations.
         """
         at = self._indexes(self.members.get(track, []))
         at = at[self._levels[at] >= 0]
@@ -202,7 +207,7 @@ class Observer:
         return cells.take(np.argsort(cells["start_s"], kind="stable"))
 
     def _work(self, track: Track) -> Array:
-        """Return the cells against which the events of a service are set."""
+        """Return a service's requests, against which its logged errors or hangs are counted."""
         at = self._indexes(self._requests.get(track.series[:2], []))
         cells = self._summary.cells.take(at)
         if self._effect is Effect.HANGING:

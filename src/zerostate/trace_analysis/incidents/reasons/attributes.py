@@ -230,6 +230,7 @@ def is_result(case: Case, key: AttributeKey) -> bool:
 
 
 def _is_incidental(case: Case, candidate: Candidate, proof: Confinement) -> bool:
+    """Return whether an attribute value only accompanies a fault, or repeats its known cause."""
     key = candidate.key
     if key.scope != "resource":
         # A failed request has a shorter response, and a new process may have new values.

@@ -1,4 +1,4 @@
-"""What the sources of evidence examine: affected and healthy requests, and their telemetry."""
+"""The data in which the reasons for a fault are sought: requests, logs and metrics."""
 
 import json
 import re
@@ -62,7 +62,7 @@ class SpanDetail(NamedTuple):
 
 
 class LogPattern(NamedTuple):
-    """The records of a service that have one template and type of exception.
+    """The log records of a service that have one message template and type of exception.
 
     Attributes:
         example: The message of the first record of the fault, or else of an earlier one.
@@ -102,7 +102,7 @@ class LogPattern(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Case:
-    """The data in which the reasons for a fault are sought: symptoms, metrics, spans and logs.
+    """The affected requests of one fault, with the spans, logs and metrics that may show its reasons.
 
     Attributes:
         blame: The symptom that stands for the others, with its cause.
@@ -135,13 +135,13 @@ class Case:
 
     @cached_property
     def distinct(self) -> list[Symptom]:
-        """The symptoms without duplicates: the largest one for each series and effect."""
+        """The affected requests without duplicates: the largest set for each operation and callee."""
         by_size = sorted(self.symptoms, key=lambda each: len(each.rows))
         return list({(each.code, each.effect): each for each in by_size}.values())
 
     @cached_property
     def alike(self) -> list[Symptom]:
-        """The symptoms of the same kind as the main symptom: either all failures or all slowdowns."""
+        """The affected requests of the fault's main kind: either all the failed or all the slow ones."""
         return [
             each
             for each in self.symptoms
@@ -155,7 +155,7 @@ class Case:
 
     @cached_property
     def load(self) -> RequestSample:
-        """The requests to the subsystem during the fault and before, if their rate has risen."""
+        """A sample of the requests to the affected component, now and before, if their rate has risen."""
         return load_sample(self.timeline, self.main, self.periods)
 
     @cached_property

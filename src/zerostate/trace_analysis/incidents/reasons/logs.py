@@ -112,7 +112,7 @@ def logged_exception(
 
 @rule
 def new_message(case: Case) -> Iterator[Reason]:
-    """Yield the new record that the affected requests write, or else a new warning."""
+    """Yield a new log message that the affected requests write, or else a new warning."""
     affected = np.concatenate([each.rows["trace_low"] for each in case.symptoms])
     error = message_key(label_of(case.timeline.labels, case.main.rows).error)
     is_unanswered = case.main.is_unanswered

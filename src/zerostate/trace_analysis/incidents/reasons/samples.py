@@ -74,7 +74,7 @@ def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> RequestSample:
 
 
 def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> RequestSample:
-    """Sample all requests to a symptom's subsystem, weighted in requests per second.
+    """Sample all requests to an affected service or dependency, weighted in requests per second.
 
     The sample is empty unless their rate has risen.
     """

@@ -1,4 +1,4 @@
-"""The sources of evidence, in the order in which their reasons are reported."""
+"""The rules that find the reasons for a fault, in the order in which those are reported."""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
@@ -88,6 +88,7 @@ def _with_period(case: Case, reason: Reason) -> Reason:
 
 @rule
 def _recorded_fault(case: Case) -> Iterator[Reason]:
+    """Yield the error that a peer of the task network recorded as the reason for a fault."""
     if failure := failure_behind(case.timeline, case.suspect.server, case.symptoms):
         key = conventions.NETWORK_KEYS["code"]
         yield Reason(

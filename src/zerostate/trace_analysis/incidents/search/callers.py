@@ -152,6 +152,7 @@ def stalls(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
 
 @rule
 def _is_stalled(scene: Scene, loss: Loss) -> bool:
+    """Return whether a service's other calls or its own code slowed down like those in `loss`."""
     service, server = loss.series.service, loss.series.server
     harmful = [
         e for e in scene.losses if e.is_delay and not e.is_minor and e.coincides(loss)
@@ -214,7 +215,7 @@ class _Slowdown(NamedTuple):
 
 
 def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
-    """Return how much a service's own code and each of its callees slowed down during a loss."""
+    """Return how much a service's own code and each of its callees slowed down during a fault."""
     timeline, parts = scene.timeline, defaultdict(list)
     usual_counts = Counter[str]()
     operations = {each.series.operation for each in loss.symptoms}

@@ -1,9 +1,9 @@
-"""The greedy search for the fewest causes that explain all losses (added time and failures).
+"""The greedy search for the fewest causes that explain all slow and failed requests.
 
-Each loss has several suspects. Starting with the largest loss, the search picks the suspect that
-explains most of the concurrent impact on the same subsystem, and in a tie the most specific. If a
-database is slow for two callers, it is blamed rather than a release of one of them, unless both
-callers had a release.
+Each set of affected requests (a `Loss`) has several suspected causes. Starting with the
+largest, the search picks the one that explains the most concurrent harm at the same service or
+dependency, and in a tie the most specific. If a database is slow for two callers, it is blamed
+rather than a release of one of them, unless both callers had a release.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -36,14 +36,14 @@ _Finder = Callable[[Scene], Iterable[tuple[Loss, SuspectedCause]]]
 
 
 class _Source(NamedTuple):
-    """A rule that proposes causes. If it is conclusive and matches, later rules add no suspects."""
+    """A rule that proposes causes. If it is conclusive and matches, later rules propose no others."""
 
     find: _Finder
     is_conclusive: bool = False
 
 
 def _each(find: Callable[[Scene, Loss], SuspectedCause | None]) -> _Finder:
-    """Turn a rule for one loss into a rule for all, skipping queue backlogs and silences."""
+    """Apply a rule to each set of slow or failed requests, skipping backlogs and missing requests."""
     return lambda scene: (
         (loss, suspect)
         for loss in scene.losses
@@ -57,6 +57,7 @@ def _has_no_calls(loss: Loss) -> bool:
 
 @rule
 def _peers(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
+    """Blame the responsible executor, relay or requester for each fault in the task network."""
     for loss in scene.losses:
         if network_faults.is_of_network(scene.timeline, symptom := loss.core.main):
             yield (
@@ -68,6 +69,7 @@ def _peers(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
 
 
 def _charged(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
+    """Blame the service or dependency at which the time was spent or the failure occurred."""
     return (
         (each, SuspectedCause(each.core.main, each.series.server))
         for each in scene.losses
@@ -96,7 +98,7 @@ _SOURCES: Final = (
 
 
 def _suspects_of(scene: Scene) -> dict[Loss, list[SuspectedCause]]:
-    """Return at least one suspect for each loss, most specific first."""
+    """Return the possible causes of each set of slow or failed requests, most specific first."""
     suspects: dict[Loss, list[SuspectedCause]] = {each: [] for each in scene.losses}
     concluded: set[Loss] = set()
     for source in _SOURCES:
@@ -114,7 +116,7 @@ def search(
     meters: Meters,
     baseline: Timeline | None = None,
 ) -> dict[Loss, SuspectedCause]:
-    """Return the most likely cause of each loss (added time or failures) in an environment."""
+    """Return the most likely cause of each set of slow or failed requests in an environment."""
     scene = Scene(timeline, losses, meters, baseline)
     suspects = {loss: _by_cause(loss, own) for loss, own in _suspects_of(scene).items()}
     chosen: dict[Loss, SuspectedCause] = {}
@@ -147,7 +149,7 @@ def _choose(_loss: Loss, covered_impacts: dict[_Cause, float]) -> _Cause:
 
 @rule
 def _is_side_effect(loss: Loss, other: Loss) -> bool:
-    """Return whether the delay of `loss` is far below that of `other`, per request and per call."""
+    """Return whether the delay in `loss` is too small, next to that in `other`, to affect the blame."""
     delay_s, other_s = (
         each.delay_s / max(1, median(each.rows["calls"])) for each in (loss, other)
     )
@@ -155,7 +157,7 @@ def _is_side_effect(loss: Loss, other: Loss) -> bool:
 
 
 def _by_cause(loss: Loss, candidates: Sequence[SuspectedCause]) -> _Suspects:
-    """Index a loss's suspects by subsystem and mechanism, to match them with those of other losses."""
+    """Index possible causes by culprit and mechanism, to match them with those of other requests."""
     suspects: _Suspects = {}
     charged = loss.series.server
     for suspect in candidates:
@@ -171,7 +173,7 @@ def _by_cause(loss: Loss, candidates: Sequence[SuspectedCause]) -> _Suspects:
 
 
 def _covered_impact(suspects: Mapping[Loss, _Suspects], cause: _Cause) -> float:
-    """Return the total impact on the calling services for which `cause` is a suspect.
+    """Return the total harm, in seconds, to the calling services for which `cause` is a candidate.
 
     A service's delays and failures both count, even if only one of them has evidence for the cause.
     """

@@ -41,6 +41,7 @@ _MIN_MISS_RISE: Final = 0.3
 
 @rule
 def slow_relay(scene: Scene, loss: Loss) -> SuspectedCause | None:
+    """Blame an intermediary, such as a proxy, if only the calls that it forwards are slow in transit."""
     symptom = loss.core.main
     is_slow = _is_relay_slow(symptom, scene.symptoms_beside(loss))
     return SuspectedCause(symptom, symptom.series.relay) if is_slow else None

@@ -1,4 +1,4 @@
-"""The versions, instances, hosts or zones to which a loss is confined."""
+"""The test of whether a fault is confined to some versions, instances, hosts or zones."""
 
 from typing import Final
 
@@ -23,7 +23,7 @@ _MIN_VERSION_EVIDENCE: Final = 5.0
 def confined(
     timeline: Timeline, loss: Loss, side: str, field: str
 ) -> Confinement | None:
-    """Return evidence that a loss affects only some values of `field`, such as one host, or None.
+    """Return evidence that a fault affects only some values of `field`, such as one host, or None.
 
     `side` selects the calling process (``origin``) or the called one (``callee``).
     """

@@ -56,12 +56,14 @@ class _Place(NamedTuple):
 
 @rule
 def place_of_callee(scene: Scene, loss: Loss) -> SuspectedCause | None:
+    """Blame instances, hosts or zones of the called service if only calls to those are affected."""
     is_traced = loss.series.signal is Signal.TRANSIT
     return _place_of(scene.timeline, loss.core, "callee") if is_traced else None
 
 
 @rule
 def place_of_caller(scene: Scene, loss: Loss) -> SuspectedCause | None:
+    """Blame instances, hosts or zones of a service if only the requests served there are affected."""
     timeline, core = scene.timeline, loss.core
     found = _place_of(timeline, core, "origin")
     if not found and core.effect is Effect.SLOW and (slowest := _slowest(scene, core)):
@@ -99,7 +101,7 @@ def _slowest(scene: Scene, loss: Loss) -> Loss | None:
 
 
 def _place_of(timeline: Timeline, loss: Loss, side: str) -> SuspectedCause | None:
-    """Blame the fewest instances, hosts or zones of the caller or callee that account for a loss."""
+    """Blame the fewest instances, hosts or zones of the caller or callee that account for a fault."""
     service = loss.series.service if side == "origin" else loss.series.server
     found = [
         SuspectedCause(loss.main, service, mechanism, proof.values, proof)
@@ -202,7 +204,7 @@ def _place(
 def _neighbours(
     timeline: Timeline, field: str, values: Sequence[str], leader: _Side
 ) -> Iterator[_Side]:
-    """Yield the slowdowns of other services in a place that were too slight for an alarm."""
+    """Yield the slowdowns of other services on a host or in a zone that were too slight to detect."""
     periods = periods_of(leader.loss.symptoms)
     is_there = np.isin([getattr(each, field) for each in timeline.origins], values)
     for code, series in enumerate(timeline.series):

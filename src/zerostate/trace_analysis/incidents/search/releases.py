@@ -49,7 +49,7 @@ def release(scene: Scene, loss: Loss) -> SuspectedCause | None:
 def _starts_with_release(
     timeline: Timeline, loss: Loss, versions: Sequence[str]
 ) -> bool:
-    """Return whether a loss began with a release, judging by all routes of its service."""
+    """Return whether requests became slow or began to fail as soon as new `versions` served them."""
     requests, chances = loss.spared(timeline)
     is_released = np.isin(field_of(timeline, "version", requests["origin"]), versions)
     spared = float(chances[is_released].sum())
@@ -71,7 +71,7 @@ def _starts_with_release(
 
 
 def _has_other_calls(timeline: Timeline, loss: Loss, released_s: float) -> bool:
-    """Return whether the calls of a loss are new, more numerous or invalid since a release."""
+    """Return whether the affected calls are new, more numerous or invalid since a release."""
     main = loss.main
     if not len(timeline.during(main.code, -np.inf, released_s - 1)):
         return True

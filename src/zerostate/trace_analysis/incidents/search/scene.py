@@ -1,4 +1,4 @@
-"""The input of the search: the losses of one environment, and their telemetry."""
+"""The input of the search for causes: an environment's affected requests and its telemetry."""
 
 from collections.abc import Sequence
 from typing import Final, final
@@ -15,10 +15,10 @@ from zerostate.trace_analysis.incidents.shared.thresholds import STEP_S
 
 @final
 class Scene:
-    """The input of the search for causes: an environment's losses, requests and metrics.
+    """The slow and failed requests of one environment, with the measurements and metrics around them.
 
-    The losses (added time or failures) are ordered by impact, largest first. Rules read the
-    `Loss.core` of each, because minor delays decide no cause.
+    `losses` has the sets of affected requests, largest harm first. Rules read the `Loss.core`
+    of each, because minor delays decide no cause.
     """
 
     def __init__(
@@ -28,7 +28,7 @@ class Scene:
         meters: Meters,
         baseline: Timeline | None,
     ) -> None:
-        """Order the losses. `baseline` has the healthy traces if two sets of traces are compared."""
+        """Order the affected requests. `baseline` has the healthy traces if two sets are compared."""
         self._baseline = baseline
         self.timeline: Final = timeline
         self.meters: Final = meters
@@ -36,7 +36,7 @@ class Scene:
         self._concurrent: dict[Loss, list[Loss]] = {}
 
     def concurrent(self, loss: Loss) -> list[Loss]:
-        """Return the losses that begin at about the same time as `loss`, including itself."""
+        """Return `loss` and the other sets of affected requests that begin at about its time."""
         if loss not in self._concurrent:
             self._concurrent[loss] = [
                 each
@@ -48,11 +48,11 @@ class Scene:
         return self._concurrent[loss]
 
     def before(self, code: int, loss: Loss) -> Array:
-        """Return the baseline of the series `code`: its rows before a loss, or in the healthy traces."""
+        """Return healthy measurements of the series `code`: from before a fault, or from other traces."""
         if self._baseline:
             return self._baseline.of(code)
         return self.timeline.during(code, -np.inf, loss.start_s - STEP_S)
 
     def symptoms_beside(self, loss: Loss) -> list[Symptom]:
-        """Return the main symptom of each concurrent loss."""
+        """Return the worst affected route of each fault that begins together with `loss`."""
         return [each.core.main for each in self.concurrent(loss)]

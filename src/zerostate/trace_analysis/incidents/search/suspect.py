@@ -1,4 +1,4 @@
-"""Blames: the subsystem that is responsible for a symptom, and its mechanism."""
+"""A possible cause of slow or failed requests, and the patterns of faults."""
 
 from collections.abc import Sequence
 from enum import StrEnum
@@ -24,6 +24,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 
 
 class Mechanism(StrEnum):
+    """The pattern of a fault, such as a bad deployment or an exhausted connection pool."""
+
     DEPLOYMENT = "deployment"
     POOL = "pool_exhaustion"
     STOPPED = "stopped"
@@ -48,7 +50,10 @@ PLACES: Final = (Mechanism.INSTANCE, Mechanism.HOST, Mechanism.ZONE)
 
 
 class SuspectedCause(NamedTuple):
-    """A symptom with its cause. `values` are the versions, instances, hosts or zones, if any."""
+    """The service or dependency (`server`) that may have caused some slow or failed requests.
+
+    `values` are the versions, instances, hosts or zones to which the fault is confined, if any.
+    """
 
     symptom: Symptom
     server: str

@@ -31,7 +31,7 @@ Statement: TypeAlias = "Fact | str"
 
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """A key of `TEMPLATES` and the values of its fields. `str` returns its text."""
+    """A statement of a diagnosis, stored as a template's key and its values. `str` returns its text."""
 
     kind: str
     values: Mapping[str, Value]
@@ -47,7 +47,7 @@ class Fact:
         return kind == self.kind or any(each.has(kind) for each in nested)
 
     def revised(self, kind: str, **values: Value) -> "Fact":
-        """Replace values in the facts of one kind, whether this or nested ones."""
+        """Return a copy with new values in every statement of one kind, whether this or a nested one."""
         own = {
             name: each.revised(kind, **values) if isinstance(each, Fact) else each
             for name, each in self.values.items()
@@ -65,7 +65,7 @@ def fact(kind: str, /, **values: "Value | np.number[Any] | np.bool_") -> Fact:
 
 
 def define(kind: str, template: str) -> Callable[..., Fact]:
-    """Add the template of a hold or a symptom, and return the constructor of its facts."""
+    """Register a sentence template, and return a function that creates statements from its values."""
     if TEMPLATES.setdefault(kind, template) != template:
         raise ValueError(f"the kind of fact {kind!r} is already defined")
     return partial(fact, kind)

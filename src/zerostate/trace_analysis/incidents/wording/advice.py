@@ -120,7 +120,7 @@ _BY_EFFECT: Final = {
 def advice_for(
     episode: Episode, claims: Sequence[str], messages: Sequence[str] = ()
 ) -> str:
-    """Return what to check first.
+    """Return the advice on what to check first for an incident.
 
     Args:
         episode: The main episode of the incident.

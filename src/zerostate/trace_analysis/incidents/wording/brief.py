@@ -1,7 +1,7 @@
-"""The brief of an incident: the facts of its summary, in sections.
+"""The description of an incident in sections, such as what happened and where: its brief.
 
-A summary stands alone in a notification. A brief is read below the title and the period,
-so it omits what they state, and has every other fact once.
+A summary stands alone in a notification. A brief is read below the title and the times, so it
+omits what they state, and has every other fact once.
 """
 
 import re
@@ -44,7 +44,7 @@ _SAME_AS_MECHANISM: Final = {
 
 
 class Line(NamedTuple):
-    """A statement, and the reason that has its evidence."""
+    """One statement in an incident's description, and the reason that holds its evidence, if any."""
 
     text: str
     reason: Reason | None = None
@@ -143,7 +143,7 @@ def _without_exception(
 
 
 def _inference(incident: Incident) -> Iterator[Line]:
-    """Yield the mechanism unless a reason states it, or else that nothing is known."""
+    """Yield a statement of the fault's pattern unless a reason has it, or else that nothing is known."""
     main = incident.main
     is_stated = any(
         main.mechanism in _SAME_AS_MECHANISM.get(_kind(each.claim), ())

@@ -1,4 +1,4 @@
-"""The summary of an incident: its state, duration, circumstance and consequence."""
+"""The sentences of an incident's summary: what was affected, for how long, and how many requests."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -58,7 +58,7 @@ def narrate(incident: Incident, status: Status) -> str:
 
 
 def harm_of(incident: Incident) -> Fact | None:
-    """Return the harmed requests, out of all requests if the spans show that number."""
+    """Return a statement of how many requests were slow or failed, out of all if that is known."""
     consequence = _consequence(incident)
     if not isinstance(consequence, Fact):
         return None
@@ -79,7 +79,7 @@ def _with_exception(statement: Statement, reasons: Sequence[Reason]) -> Statemen
 
 
 def lead_of(incident: Incident, status: Status) -> Fact:
-    """Return the subject and its state, with the time for which it has had that state."""
+    """Return the opening of a summary: what is affected, its state, and for how long it has had that."""
     main, start_s, end_s, slow_s = incident.main, incident.start_s, incident.end_s, 0.0
     has_paused = False
     delays = [e for e in incident.changes if e.track.effect in DELAYS]
@@ -127,7 +127,7 @@ def lead_of(incident: Incident, status: Status) -> Fact:
 
 
 def _resumed_s(changes: Sequence[Change]) -> float:
-    """Return when one of some changes last began well after all earlier ones had ended, or 0."""
+    """Return when a fault last returned well after it had ended, or 0 if it never did."""
     ordered = sorted(changes, key=lambda each: each.start_s)
     ends_s = accumulate((each.progress.end_s for each in ordered), max)
     pairs = zip(ends_s, ordered[1:], strict=False)
@@ -142,7 +142,7 @@ def _resumed_s(changes: Sequence[Change]) -> float:
 
 
 def lately_of(incident: Incident) -> Statement:
-    """Qualify the times of the first minutes if they have changed since."""
+    """Return a remark on a slowdown's recent latency, if it differs from that of the first minutes."""
     main = incident.main
     if not incident.outlasts_spans or main.effect is not Effect.SLOW:
         return ""

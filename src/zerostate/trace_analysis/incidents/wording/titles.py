@@ -30,7 +30,7 @@ _CHANGES: Final[dict[str, str]] = {
 
 
 def change_title(track: Track) -> str:
-    """Return the title of a change that is on hold."""
+    """Return the title of an anomaly that is not reported as an incident, because it seems harmless."""
     series = track.series
     subject = fact(
         "resource", name=series.service or series.server, part=series.operation
