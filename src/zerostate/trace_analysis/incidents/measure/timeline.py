@@ -1,5 +1,6 @@
 """An index of what requests spent on each subsystem, with messages matched to their consumers."""
 
+from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from functools import cached_property
@@ -167,8 +168,10 @@ class Timeline:
     def during(self, code: int, start_s: float, end_s: float) -> Array:
         """Return the measurements of the series `code` that start in an inclusive time range."""
         rows = self.of(code)
-        first, last = np.searchsorted(rows["start_s"], (start_s, end_s + 1e-6))
-        return rows[first:last]
+        # `np.searchsorted` would first copy the whole field.
+        starts_s = rows["start_s"]
+        first = bisect_left(starts_s, start_s)
+        return rows[first : bisect_left(starts_s, end_s + 1e-6, first)]
 
     def of_signal(self, signal: Signal) -> Array:
         codes = (at for at, each in enumerate(self.series) if each.signal is signal)

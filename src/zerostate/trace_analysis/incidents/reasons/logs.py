@@ -113,13 +113,13 @@ def logged_exception(
 @rule
 def new_message(case: Case) -> Iterator[Reason]:
     """Yield a new log message that the affected requests write, or else a new warning."""
-    affected = np.concatenate([each.rows["trace_low"] for each in case.symptoms])
+    affected = {key for e in case.symptoms for key in e.rows["trace_low"].tolist()}
     error = message_key(label_of(case.timeline.labels, case.main.rows).error)
     is_unanswered = case.main.is_unanswered
     found = []
     for each in case.logs:
-        traces = np.array([trace for trace in each.traces if trace], np.uint64)
-        hits = int(np.isin(traces, affected).sum())
+        traces = [trace for trace in each.traces if trace]
+        hits = sum(trace in affected for trace in traces)
         is_new = each.rates[0] >= _MIN_RATE_RATIO * each.rates[1]
         if each.is_event:
             is_related = each.is_warning and not each.usual
