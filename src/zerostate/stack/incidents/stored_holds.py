@@ -200,8 +200,14 @@ class _Past:
         self._minutes = summariser.archive.minutes
         self._versions: np.typing.NDArray[np.float64] | None = None
         summary, cache = summariser.archive.summary, lru_cache(_CACHED_SUMMARIES)
-        self._traffic = cache(lambda *period: Traffic(summary(*period)))
+        self._traffic_of_minutes = cache(lambda *period: Traffic(summary(*period)))
         self._observer = cache(lambda *key: Observer(summary(*key[:3]), key[3]))
+
+    def _traffic(self, step_s: int, first_s: float, end_s: float) -> Traffic:
+        """Summaries have whole minutes, so the services of one outage share a single read."""
+        return self._traffic_of_minutes(
+            step_s, math.floor(first_s / 60) * 60, math.ceil(end_s / 60) * 60
+        )
 
     def has_summaries(self, change: Change) -> bool:
         minute = self._summariser.archive.minute_at(change.start_s)
