@@ -81,7 +81,7 @@ parameters:
   wait: "`false` returns the [stored results](#shared-responses) at once"
   separateHealthChecks: "`true` moves [health checks](requests.md#health-checks) from the figures of a service to `healthChecks`"
   traces: "`true` adds the [queries](requests.md#from-a-figure-to-its-traces) of each operation, or `spansExpired`"
-  preview: with `wait=false`, `true` lets the findings of a large range omit slow versions and attribute values; the response then has `preview`
+  preview: with `wait=false`, `true` lets the findings of a large range omit rare operations, slow versions and slow attribute values; the response then has `preview`
   incidents: "`true` adds `incidentId` to the findings that an incident explains"
   start: start of the time range
   end: end of the time range

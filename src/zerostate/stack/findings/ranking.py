@@ -109,8 +109,13 @@ class FindingRanker:
         stored: StoredTally | None = None,
         *,
         allows_preview: bool = False,
+        supplements: bool = True,
     ) -> RankedFindings:
-        """Rank the findings of a window. A `stored` tally takes the place of its sample."""
+        """Rank the findings of a window. A `stored` tally takes the place of its sample.
+
+        With `supplements`, the newest traces and the slowest ones of rare operations are
+        analysed in addition to a stored tally. A preview omits the slowest ones.
+        """
         services = window.named(service)
         rows = [row for row in window.rows if row.identity in services]
         if not rows:
@@ -130,11 +135,15 @@ class FindingRanker:
         if stored:
             # Otherwise each range would add other traces of the minutes that it shares.
             spans = spans._replace(first_ns=stored.end_ns)
-        if not sample.is_complete and spans.first_ns <= spans.last_ns:
+        supplements |= stored is None
+        if supplements and not sample.is_complete and spans.first_ns <= spans.last_ns:
             newest = await self._analysis.newest_traces(spans, RECENT_TRACES)
             other_ids = [key for key in newest if key not in known]
         uncovered = rows if stored is None else _uncovered(rows, stored.tally)
-        other_ids = _slowest(uncovered, {*known, *other_ids}) + other_ids
+        slowest = _slowest(uncovered, {*known, *other_ids}) if supplements else []
+        omits_slowest = bool(allows_preview and stored and slowest)
+        if not omits_slowest:
+            other_ids = slowest + other_ids
         sizes = await self._analysis.sizes(sample.trace_ids + other_ids)
         sampled, others = [
             await self._tallies(within_budget(ids, sizes, MAX_READ_SPANS))
@@ -174,7 +183,7 @@ class FindingRanker:
         return {
             "findings": findings[:MAX_FINDINGS],
             "analysedTraces": _trace_count(tally, rows),
-            "preview": is_preview,
+            "preview": is_preview or omits_slowest,
         }
 
     async def _tallies(

@@ -12,7 +12,7 @@ from starlette.applications import Starlette
 from kit.stack.incidents import erase, expire, stored, watched
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.derived import follower
+from zerostate.stack.derived import data, follower
 from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.findings import ranking, sampling
 from zerostate.stack.otlp import SpanKind
@@ -111,16 +111,7 @@ def test_sample_is_weighted_by_the_traffic_of_its_minute(monkeypatch):
     _run(scenario, _requests([at for at in range(600, 1_200) if at % 100], "carts"))
 
 
-@pytest.mark.parametrize(
-    ("name", "kind"),
-    [
-        ("GET /rare", SpanKind.SERVER),
-        ("GET /", SpanKind.SERVER),
-        ("job", SpanKind.INTERNAL),
-    ],
-)
-def test_long_range_has_the_rare_finding_of_its_part(monkeypatch, name, kind):
-    monkeypatch.setattr(sampling, "_MAX_TRACES", 0.1)
+def _repeated_query(name="GET /rare", kind=SpanKind.SERVER):
     query = (("db.statement", "SELECT a FROM t WHERE id = ?"),)
     fields = {
         "parent": 1,
@@ -132,6 +123,19 @@ def test_long_range_has_the_rare_finding_of_its_part(monkeypatch, name, kind):
     spans += [
         span(9_001, n, start_ms=9_001_000 + n * 10, **fields) for n in range(2, 22)
     ]
+    return batch(of_service("web", *spans))
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [
+        ("GET /rare", SpanKind.SERVER),
+        ("GET /", SpanKind.SERVER),
+        ("job", SpanKind.INTERNAL),
+    ],
+)
+def test_long_range_has_the_rare_finding_of_its_part(monkeypatch, name, kind):
+    monkeypatch.setattr(sampling, "_MAX_TRACES", 0.1)
 
     async def scenario(stack):
         assert b"n_plus_one" not in stored(stack)
@@ -139,7 +143,39 @@ def test_long_range_has_the_rare_finding_of_its_part(monkeypatch, name, kind):
             body = await _body(stack, *times_s)
             assert [each["kind"] for each in body["findings"]] == ["n_plus_one_query"]
 
-    _run(scenario, batch(of_service("web", *spans)))
+    _run(scenario, _repeated_query(name, kind))
+
+
+def test_preview_reads_no_trace_of_an_evaluated_minute(monkeypatch):
+    monkeypatch.setattr(sampling, "_MAX_TRACES", 0.1)
+
+    async def scenario(stack):
+        with monkeypatch.context() as patch:
+            patch.delattr(SqlAnalysis, "traces")
+            body = await _body(stack, wait="false", preview="true")
+        assert (body["preview"], body["findings"]) == (True, [])
+        body = await _body(stack, wait="false")
+        assert (body["preview"], len(body["findings"])) == (False, 1)
+
+    _run(scenario, _repeated_query())
+
+
+def test_busy_stack_reads_traces_only_for_a_request_that_waits(monkeypatch):
+    monkeypatch.setattr(sampling, "_MAX_TRACES", 0.1)
+    monkeypatch.setattr(data, "MAX_UNSAMPLED_SPANS", 1)
+
+    async def scenario(stack):
+        await stack.store.write(_requests([_END_S + 590]))
+        await _evaluate(stack)
+        times_s = 0, _END_S + 600
+        with monkeypatch.context() as patch:
+            patch.delattr(SqlAnalysis, "traces")
+            body = await _body(stack, *times_s, wait="false", preview="true")
+            assert (body["preview"], body["findings"]) == (False, [])
+            assert (await _body(stack, *times_s, wait="false"))["findings"] == []
+        assert len((await _body(stack, *times_s))["findings"]) == 1
+
+    _run(scenario, _repeated_query())
 
 
 def test_late_trace_reaches_a_merged_tally_across_a_restart():
@@ -174,6 +210,7 @@ def test_removed_trace_leaves_no_text_after_a_deletion(remove):
     _run(scenario, _requests([9_001], "alice"), _requests([9_002], "carts"))
 
 
+@pytest.mark.usefixtures("_without_slowest_traces")
 def test_preview_omits_only_the_operations_that_need_an_investigation():
     async def scenario(stack):
         bodies = [
@@ -188,6 +225,13 @@ def test_preview_omits_only_the_operations_that_need_an_investigation():
     _run(scenario, _requests(range(1, _END_S, 600), "carts", tenant="b"))
 
 
+@pytest.fixture
+def _without_slowest_traces(monkeypatch):
+    """Leave an omitted investigation as the only reason for a preview."""
+    monkeypatch.setattr(ranking, "MAX_SLOWEST_TRACES", 0)
+
+
+@pytest.mark.usefixtures("_without_slowest_traces")
 @pytest.mark.parametrize("factor", [1, 10])
 def test_long_tails_of_many_operations_need_no_investigation(factor):
     generator = random.Random(1)
@@ -227,6 +271,7 @@ def test_findings_are_incomplete_until_an_import_is_analysed():
     _run(scenario)
 
 
+@pytest.mark.usefixtures("_without_slowest_traces")
 def test_long_tail_of_a_single_operation_needs_no_investigation():
     logarithms = NormalDist(math.log(40), 0.8)
     spans = []

@@ -85,13 +85,8 @@ class FindingsApi:
             )
         is_live = window.end_ns > self._clock.wall_ns() - MINUTE_NS
         is_long = window.end_ns - window.requested_start_ns >= _MIN_STORED_NS
-        if (
-            stored is None
-            and is_live
-            and is_long
-            and not waits(request)
-            and data.is_busy()
-        ):
+        spares_store = not waits(request) and data.is_busy()
+        if stored is None and is_live and is_long and spares_store:
             # A sample of the range would decode all its segments, which the rounds soon cover.
             stored = StoredTally(Tally(), window.start_ns, is_complete=False)
         requests = self._analyses.requests
@@ -109,6 +104,7 @@ class FindingsApi:
             params.get("service", ""),
             stored,
             allows_preview=allows_preview,
+            supplements=not spares_store,
         )
         body["complete"] = figures.is_complete and (
             stored is None or stored.is_complete
