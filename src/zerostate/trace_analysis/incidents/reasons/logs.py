@@ -123,7 +123,7 @@ def new_message(case: Case) -> Iterator[Reason]:
         is_new = each.rates[0] >= _MIN_RATE_RATIO * each.rates[1]
         if each.is_event:
             is_related = each.is_warning and not each.usual
-        elif len(traces):
+        elif traces:
             # Other requests do not write it, and it is no rarity among the affected ones.
             covered = np.count_nonzero(case.main.rows["start_s"] <= max(each.times_s))
             is_related = hits >= max(
@@ -134,7 +134,7 @@ def new_message(case: Case) -> Iterator[Reason]:
         is_callers = each.service != case.suspect.server and not each.is_event
         # A service that does not respond logs the exception that ends it outside of requests.
         is_fatal = any(each.exception) and is_unanswered and not is_callers
-        is_fatal = is_fatal and not (len(traces) or each.usual)
+        is_fatal = is_fatal and not (traces or each.usual)
         is_proven = each.is_event or (
             len(each.traces) >= MIN_AFFECTED
             and (is_fatal or each.evidence >= MIN_PERIOD_EVIDENCE)
