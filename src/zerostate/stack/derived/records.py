@@ -329,6 +329,7 @@ RECORDS: Final[dict[str, type]] = {
     "position": _Position,
     "surveys": _Survey,
     "witnesses": float,
+    "rejections": float,
 }
 """The record of each kind of row in the table ``facts``."""
 

@@ -28,7 +28,7 @@ class Sources:
 
     Attributes:
         journals: Those of the store, or None if other processes write to it too.
-        rejections_s: The periods in which this process has rejected exports due to overload.
+        rejections_s: The periods in which exports were rejected due to overload, oldest first.
     """
 
     samples: SpanSamples

@@ -35,6 +35,7 @@ CLASSES = {
     "position": Position,
     "surveys": _Survey,
     "witnesses": float,
+    "rejections": float,
 }
 
 

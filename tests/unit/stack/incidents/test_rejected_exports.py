@@ -37,7 +37,7 @@ def _traffic(*, has_outage):
 
 
 def _bodies(overload_s, *, has_outage=False):
-    """Return the incidents before and after a restart, which forgets the rejections."""
+    """Return the incidents before and after a restart."""
 
     async def run():
         async with watched(_traffic(has_outage=has_outage)) as stack:
@@ -71,3 +71,25 @@ def test_outage_of_a_callee_is_reported_during_an_overload():
 
     assert causes(incident)[0].startswith("stock")
     assert incident["failedRequests"] >= 2 * (END_S - START_S)
+
+
+def test_overloads_are_remembered_after_a_restart():
+    earlier_s, extended_s, later_s = (10.5, 20.0), (10.5, 30.0), (500.0, 510.0)
+
+    async def run():
+        async with watched(batch(of_service("shop", span(1, 1)))) as stack:
+            for period_s in (earlier_s, extended_s):
+                stack.analyses.data.sources.rejections_s[:] = [period_s]
+                await stack.body(END_S)
+            stack.restart()
+            # Exports may be rejected before the first round has loaded the database.
+            stack.analyses.data.sources.rejections_s.append(later_s)
+            await stack.body()
+            assert stack.analyses.data.sources.rejections_s == [extended_s, later_s]
+
+            stack.restart()
+            stack.analyses.data.sources.rejections_s.append((500.0, 520.0))
+            await stack.body()
+            return stack.analyses.data.sources.rejections_s
+
+    assert asyncio.run(run()) == [extended_s, (500.0, 520.0)]
