@@ -8,8 +8,13 @@ from typing import Final, final
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.explained_errors import covers, describe
-from zerostate.stack.alerts.news import Announcer, Check, in_environment, pending
-from zerostate.stack.alerts.notifications import ERROR_GROUP, NAME_LABEL, Notification
+from zerostate.stack.alerts.news import Announcer, Check, pending
+from zerostate.stack.alerts.notifications import (
+    ERROR_GROUP,
+    NAME_LABEL,
+    Notification,
+    in_environment,
+)
 from zerostate.stack.alerts.states import RESOLVED_RETENTION_NS, Alert, State
 from zerostate.stack.error_groups.schemas import ErrorGroup
 from zerostate.stack.error_groups.triage import ErrorTriage

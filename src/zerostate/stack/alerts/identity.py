@@ -5,7 +5,6 @@ be confused with another, and never while it fires.
 """
 
 import hashlib
-import re
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import replace
@@ -13,7 +12,12 @@ from itertools import count
 from typing import Final
 
 from zerostate.stack.alerts.masking import masked_values
-from zerostate.stack.alerts.notifications import NAME_LABEL, Notification
+from zerostate.stack.alerts.notifications import (
+    NAME_LABEL,
+    Notification,
+    classic_name,
+    with_classic_names,
+)
 from zerostate.stack.alerts.rules import Rule
 from zerostate.stack.alerts.states import Alert, State
 
@@ -21,11 +25,6 @@ _PREFIX: Final = "exported_"
 """Prometheus's prefix for a label whose name is taken."""
 
 _ID_LABEL: Final = "series_id"
-
-
-def with_classic_names(pairs: Mapping[str, str]) -> dict[str, str]:
-    """Replace the characters that Alertmanager before 0.27 rejects in names, such as dots."""
-    return {_classic(name): text for name, text in pairs.items()}
 
 
 def distinguished(
@@ -119,15 +118,15 @@ def _series_id(
 def _added_names(rule: Rule) -> tuple[dict[str, str], str]:
     """Return a free name for each series label that can be overwritten, and for the id."""
     grouped = sorted(rule.expression.label_names)
-    uses = Counter(map(_classic, (*grouped, *dict(rule.labels), NAME_LABEL)))
+    uses = Counter(map(classic_name, (*grouped, *dict(rule.labels), NAME_LABEL)))
 
     def free(name: str) -> str:
-        while _classic(name) in uses:
+        while classic_name(name) in uses:
             name = _PREFIX + name
-        uses[_classic(name)] = 1
+        uses[classic_name(name)] = 1
         return name
 
-    exported = {name: free(name) for name in grouped if uses[_classic(name)] > 1}
+    exported = {name: free(name) for name in grouped if uses[classic_name(name)] > 1}
     return exported, free(_ID_LABEL)
 
 
@@ -143,7 +142,3 @@ def _colliding(
         pairs = zip(labels, identities, strict=False)
         colliding |= {key for key, identity in pairs if counts[identity] > 1}
     return sorted(colliding)
-
-
-def _classic(name: str) -> str:
-    return re.sub(r"^(?=\d)|\W", "_", name, flags=re.ASCII)

@@ -16,6 +16,7 @@ from zerostate.stack.alerts.notifications import (
     LIMIT,
     NAME_LABEL,
     Notification,
+    in_environment,
     page_path,
 )
 from zerostate.stack.alerts.states import Alert, State
@@ -104,10 +105,6 @@ class Announcer:
             text = self.annotations(summary, path)
             check.queue.append(Notification("firing", _present(own), text, now_ns))
         return False
-
-
-def in_environment(name: str) -> str:
-    return f" in {name}" if name else ""
 
 
 def pending(

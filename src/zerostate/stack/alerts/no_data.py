@@ -10,13 +10,13 @@ from zerostate.stack.alerts.news import (
     Announcer,
     Check,
     close,
-    in_environment,
     pending,
 )
 from zerostate.stack.alerts.notifications import (
     INCIDENT,
     NAME_LABEL,
     Notification,
+    in_environment,
     page_path,
 )
 from zerostate.stack.alerts.states import Alert, State

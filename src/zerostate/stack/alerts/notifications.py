@@ -1,6 +1,7 @@
 """Notifications, and the records of their delivery."""
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -123,3 +124,16 @@ def log_line(notification: Notification) -> str:
     if summary and notification.status == "resolved" and not notification.is_news:
         line += f" when it {when_fired(notification)}:"
     return f"{line} {json.dumps(summary)}" if summary else line
+
+
+def in_environment(name: str) -> str:
+    return f" in {name}" if name else ""
+
+
+def with_classic_names(pairs: Mapping[str, str]) -> dict[str, str]:
+    """Replace the characters that Alertmanager before 0.27 rejects in names, such as dots."""
+    return {classic_name(name): text for name, text in pairs.items()}
+
+
+def classic_name(name: str) -> str:
+    return re.sub(r"^(?=\d)|\W", "_", name, flags=re.ASCII)

@@ -9,8 +9,8 @@ from kit.stack.alerts import RULES, Stack, rules
 from kit.stack.logs import exception_record, log_request
 from kit.stack.notifier import PAGE, notifier
 from zerostate.errors import ConfigError
+from zerostate.stack.alerts.formats.messages import slack_payload
 from zerostate.stack.alerts.notifications import Notification
-from zerostate.stack.alerts.transports.messages import slack_payload
 from zerostate.stack.store import logged_exceptions
 
 _SILENCES = "/api/zs/triage/silences"

@@ -7,9 +7,12 @@ import pytest
 from kit.stack.alerts import RULES, Stack, rules
 from zerostate.cli.stack.alerts import alert_table
 from zerostate.stack.alerts.evaluation import update_alerts
-from zerostate.stack.alerts.identity import with_classic_names
-from zerostate.stack.alerts.notifications import Notification, log_line
-from zerostate.stack.alerts.transports.messages import slack_payload
+from zerostate.stack.alerts.formats.messages import slack_payload
+from zerostate.stack.alerts.notifications import (
+    Notification,
+    log_line,
+    with_classic_names,
+)
 from zerostate.units import NS_PER_S
 
 OVERWRITING = RULES.replace("for: 3m", "for: 0s").replace("severity: page", "part: x")

@@ -11,6 +11,7 @@ import pytest
 from kit.stack.alerts import RULES, Stack, rules
 from kit.stack.notifier import PAGE
 from zerostate.stack.alerts.destinations import Kind
+from zerostate.stack.alerts.formats.payloads import build_payload
 from zerostate.stack.alerts.label_hashes import label_hash, silence_hashes
 from zerostate.stack.alerts.masking import masked
 from zerostate.stack.alerts.notifications import (
@@ -20,7 +21,6 @@ from zerostate.stack.alerts.notifications import (
     Notification,
     page_path,
 )
-from zerostate.stack.alerts.transports.payloads import build_payload
 
 SECRET = "hunter2"
 URL = f"amqp://shop:{SECRET}@broker/orders"

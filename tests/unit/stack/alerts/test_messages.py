@@ -8,9 +8,9 @@ import pytest
 from kit.stack.alerts import rules
 from kit.stack.notifier import PAGE, notifier
 from zerostate.errors import ConfigError
+from zerostate.stack.alerts.formats.payloads import build_payload
 from zerostate.stack.alerts.notifications import INCIDENT, Notification
 from zerostate.stack.alerts.transports.failures import UnreachableError
-from zerostate.stack.alerts.transports.payloads import build_payload
 
 _MAIL = "url: 'smtp://127.0.0.1:1', from: a@example.com, to: b@example.com"
 _SETTINGS = {

@@ -7,9 +7,9 @@ import pytest
 from kit.stack.notifier import PAGE, notifier
 from kit.stack.traffic import during
 from zerostate.stack.alerts.annotations import reason_annotations
+from zerostate.stack.alerts.formats.messages import slack_payload
 from zerostate.stack.alerts.news import without_text
 from zerostate.stack.alerts.notifications import INCIDENT, Notification
-from zerostate.stack.alerts.transports.messages import slack_payload
 
 # The summary names the version, but not the evidence for it.
 _RELEASE = during(60, 999, version="bad-2", own=400)

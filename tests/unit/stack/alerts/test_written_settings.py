@@ -8,8 +8,8 @@ from kit.stack.notifier import PAGE
 from zerostate.cli.main import main
 from zerostate.errors import ConfigError
 from zerostate.stack.alerts.evaluation import state_changes, update_alerts
+from zerostate.stack.alerts.formats.messages import email_payload, ntfy_payload
 from zerostate.stack.alerts.rules import parse_rules
-from zerostate.stack.alerts.transports.messages import email_payload, ntfy_payload
 from zerostate.stack.pipelines.config.references import ReferenceExpander
 
 

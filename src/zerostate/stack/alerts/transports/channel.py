@@ -11,10 +11,10 @@ from typing import Final, Protocol, final
 from zerostate._base.backoff import Backoff
 from zerostate.clock import Clock
 from zerostate.stack.alerts.destinations import Destination, Kind
+from zerostate.stack.alerts.formats.messages import MAX_ITEMS
+from zerostate.stack.alerts.formats.payloads import build_payload
 from zerostate.stack.alerts.notifications import INCIDENT, Notification
 from zerostate.stack.alerts.transports.failures import DeliveryError, UnreachableError
-from zerostate.stack.alerts.transports.messages import MAX_ITEMS
-from zerostate.stack.alerts.transports.payloads import build_payload
 from zerostate.units import NS_PER_S
 
 INITIAL_BACKOFF_S: Final = 1.0

@@ -8,10 +8,10 @@ from typing import Final
 
 from zerostate.clock import Clock
 from zerostate.stack.alerts.destinations import Destination
+from zerostate.stack.alerts.formats.payloads import build_payload
 from zerostate.stack.alerts.notifications import NAME_LABEL, TEST, Notification
 from zerostate.stack.alerts.transports.clients import Clients
 from zerostate.stack.alerts.transports.failures import DeliveryError
-from zerostate.stack.alerts.transports.payloads import build_payload
 
 _SUMMARY: Final = (
     "Test notification. Somebody ran 'zerostate alerts test'; no action is needed."

@@ -8,12 +8,12 @@ from typing import Final, NamedTuple
 from urllib.parse import parse_qsl, urlsplit
 
 from zerostate._base.control_characters import escape
-from zerostate.stack.alerts.news import in_environment
 from zerostate.stack.alerts.notifications import (
     INCIDENT,
     NAME_LABEL,
     UPDATES,
     Notification,
+    in_environment,
     link_of,
     when_fired,
 )

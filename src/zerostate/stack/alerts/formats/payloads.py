@@ -5,10 +5,14 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from zerostate.stack.alerts.destinations import Destination
-from zerostate.stack.alerts.identity import with_classic_names
+from zerostate.stack.alerts.formats import messages
 from zerostate.stack.alerts.masking import masked
-from zerostate.stack.alerts.notifications import Notification, format_time, link_of
-from zerostate.stack.alerts.transports import messages
+from zerostate.stack.alerts.notifications import (
+    Notification,
+    format_time,
+    link_of,
+    with_classic_names,
+)
 from zerostate.units import NS_PER_S
 
 LEASE_NS: Final = 900 * NS_PER_S

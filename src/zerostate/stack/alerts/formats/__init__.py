@@ -1,0 +1,1 @@
+"""The kinds of destinations, and the request bodies that each expects."""
