@@ -5,12 +5,15 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final, Literal, TypeAlias, get_args
-from urllib.parse import parse_qsl, urlencode, urlsplit
+from typing import Final
+from urllib.parse import urlsplit
 
 import yaml
 
 from zerostate.errors import ConfigError
+from zerostate.stack.alerts.formats.kinds import KINDS, Delivery, Kind
+from zerostate.stack.alerts.masking import masked
+from zerostate.stack.alerts.notifications import Notification
 from zerostate.stack.config.email_addresses import (
     parse_mailbox,
     split_mailboxes,
@@ -24,14 +27,8 @@ from zerostate.stack.pipelines.headers import validate_headers
 from zerostate.stack.pipelines.settings import SettingsReader
 from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS
 
-Kind: TypeAlias = Literal[
-    "webhook", "slack", "discord", "telegram", "teams", "ntfy", "email", "alertmanager"
-]
-
 MAX_DESTINATIONS: Final = 50
 """Each has its own connection and its own series in ``/metrics``."""
-
-_ALERTMANAGER_PATH: Final = "/api/v2/alerts"
 
 _HOST_NAME: Final = re.compile(r"[\w.-]+|\[[\w.:]+\]", re.ASCII)
 
@@ -65,10 +62,14 @@ class Destination:
     `variant` numbers those that differ only in their headers, such as a tenant's name.
     """
 
-    kind: Kind
+    kind: str
     name: str
     settings: _Settings
     variant: int = 0
+
+    @property
+    def traits(self) -> Kind:
+        return KINDS[self.kind]
 
     @property
     def id(self) -> str:
@@ -85,21 +86,18 @@ class Destination:
     @property
     def endpoint(self) -> str:
         """The URL to which requests are sent."""
-        url = urlsplit(self.settings.url)
-        if self.kind == "ntfy":
-            # JSON is published at the root, with the topic in the body.
-            return url._replace(path=url.path.rpartition("/")[0] + "/").geturl()
-        if self.kind == "discord":
-            # Without this, Discord reports success before it has saved the message.
-            query = dict(parse_qsl(url.query), wait="true")
-            # A copied URL selects an old version, whose Retry-After is in milliseconds.
-            path = re.sub(r"^/api/(v[67]/)?webhooks/", "/api/v10/webhooks/", url.path)
-            return url._replace(path=path, query=urlencode(query)).geturl()
-        return self.settings.url
+        return self.traits.endpoint(self.settings.url)
 
     @property
     def title(self) -> str:
         return f"{self.name} ({origin_of(self.settings.url)})"
+
+    def payload(
+        self, batch: Sequence[Notification], page_url: str, now_ns: int
+    ) -> object:
+        """Return the body of a request, without secrets. A webhook gets one notification."""
+        batch = [masked(each) for each in batch]
+        return self.traits.payload(Delivery(batch, page_url, self.settings.url, now_ns))
 
 
 def environment_of(labels: Mapping[str, str]) -> str:
@@ -149,7 +147,7 @@ def read_destinations(
             counts[kind] += 1
             name = kind if counts[kind] == 1 else f"{kind}-{counts[kind]}"
             try:
-                destination = Destination(kind, name, _validated(kind, settings))
+                destination = Destination(kind, name, _validated(KINDS[kind], settings))
                 if expander and settings.tls != ClientTlsSettings():
                     settings.tls.context()
             except (ValueError, ConfigError) as error:
@@ -166,7 +164,7 @@ def read_destinations(
 
 def _definitions(
     source: YamlDocument, reader: SettingsReader, expander: ReferenceExpander | None
-) -> Iterator[tuple[Kind, yaml.Node, _Settings, list[str]]]:
+) -> Iterator[tuple[str, yaml.Node, _Settings, list[str]]]:
     """Yield each destination's settings, with the reasons why some of them are empty."""
     empty = expander.empty if expander else []
     for kind, node in _nodes(source, reader):
@@ -200,9 +198,9 @@ def _swallowed(node: yaml.Node, *, are_headers: bool = False) -> Iterator[str]:
 
 def _nodes(
     source: YamlDocument, reader: SettingsReader
-) -> Iterator[tuple[Kind, yaml.Node]]:
+) -> Iterator[tuple[str, yaml.Node]]:
     for key, value in source.root.value if source.root else ():
-        if (kind := key.value) in get_args(Kind):
+        if (kind := key.value) in KINDS:
             node = reader.included(value, kind)
             is_list = isinstance(node, yaml.SequenceNode)
             for item in (node.value or [_empty(node)]) if is_list else [node]:
@@ -223,7 +221,7 @@ def _has_scalar_headers(node: yaml.Node) -> bool:
 
 
 def _read_settings(
-    source: YamlDocument, reader: SettingsReader, kind: Kind, node: yaml.Node
+    source: YamlDocument, reader: SettingsReader, kind: str, node: yaml.Node
 ) -> _Settings:
     def joined(value: yaml.Node) -> yaml.Node:
         items = reader.included(value, f"{kind}.to")
@@ -243,7 +241,7 @@ def _read_settings(
 
 def _validated(kind: Kind, settings: _Settings) -> _Settings:
     # No message quotes a URL, because it may contain a secret.
-    if kind == "email":
+    if kind.protocol == "smtp":
         return _validated_email(settings)
     if settings.from_ or settings.to or settings.username or settings.password:
         raise ValueError("from, to, username and password apply only to email")
@@ -260,24 +258,8 @@ def _validated(kind: Kind, settings: _Settings) -> _Settings:
     if settings.proxy_url and not _is_url(settings.proxy_url):
         raise ValueError("proxy_url: expected a URL such as http://proxy:3128")
     settings.tls.check_encryption(is_encrypted=urlsplit(settings.url).scheme == "https")
-    url = _normalised_url(kind, settings.url)
+    url = kind.normalise_url(settings.url)
     return replace(settings, url=url, headers=validate_headers(settings.headers))
-
-
-def _normalised_url(kind: Kind, url: str) -> str:
-    parts = urlsplit(url)
-    path = parts.path.rstrip("/")
-    has_chat = "chat_id" in dict(parse_qsl(parts.query))
-    if kind == "telegram" and not (has_chat and parts.path.endswith("/sendMessage")):
-        raise ValueError("expected a URL that ends in /botTOKEN/sendMessage?chat_id=ID")
-    if kind == "ntfy" and not re.search(r"/[-\w]{1,64}\Z", path, re.ASCII):
-        raise ValueError("expected a URL that ends in /TOPIC")
-    if kind == "ntfy" and path != parts.path:
-        return parts._replace(path=path).geturl()
-    if kind == "alertmanager":
-        path = path.removesuffix(_ALERTMANAGER_PATH) + _ALERTMANAGER_PATH
-        return parts._replace(path=path).geturl()
-    return url
 
 
 def _validated_email(settings: _Settings) -> _Settings:

@@ -3,7 +3,7 @@
 import hashlib
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, make_dataclass
 from pathlib import Path
 from typing import Final, Literal, NewType, TypeAlias
 
@@ -12,6 +12,7 @@ import yaml
 from zerostate.errors import ConfigError, QuerySyntaxError
 from zerostate.stack.alerts.destinations import Destination, read_destinations
 from zerostate.stack.alerts.expression import Expression
+from zerostate.stack.alerts.formats.kinds import KINDS
 from zerostate.stack.alerts.templates import Template
 from zerostate.stack.config.yaml_reader import YamlDocument
 from zerostate.stack.pipelines.config.references import ReferenceExpander
@@ -116,7 +117,7 @@ def parse_rules(
             )
         return rule
 
-    file = reader.read(_FileSettings, source.root, "")
+    file = reader.read(_FILE_SETTINGS, source.root, "")
     groups = []
     for group_node in file.groups:
         with collecting_errors():
@@ -169,15 +170,16 @@ _PARSERS: Final[Mapping[object, Callable[[str], object]]] = {
 @dataclass(frozen=True, slots=True)
 class _FileSettings:
     groups: tuple[yaml.Node, ...] = ()
-    webhook: yaml.Node | None = None
-    slack: yaml.Node | None = None
-    discord: yaml.Node | None = None
-    telegram: yaml.Node | None = None
-    teams: yaml.Node | None = None
-    ntfy: yaml.Node | None = None
-    email: yaml.Node | None = None
-    alertmanager: yaml.Node | None = None
     notify: tuple[Topic, ...] = ("incidents", "errors")
+
+
+_FILE_SETTINGS: Final[type[_FileSettings]] = make_dataclass(
+    "_FileSettingsWithDestinations",
+    [(kind, yaml.Node | None, None) for kind in KINDS],
+    bases=(_FileSettings,),
+    frozen=True,
+)
+"""The settings with a key for each kind of destination, which `read_destinations` reads."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,14 +4,12 @@ import json
 import sqlite3
 from contextlib import closing
 from dataclasses import asdict
-from typing import get_args
 
 import pytest
 
 from kit.stack.alerts import RULES, Stack, rules
 from kit.stack.notifier import PAGE
-from zerostate.stack.alerts.destinations import Kind
-from zerostate.stack.alerts.formats.payloads import build_payload
+from zerostate.stack.alerts.formats.kinds import KINDS
 from zerostate.stack.alerts.label_hashes import label_hash, silence_hashes
 from zerostate.stack.alerts.masking import masked
 from zerostate.stack.alerts.notifications import (
@@ -48,7 +46,7 @@ def _step(stack, *parts):
     return list(last.values()).count("firing")
 
 
-@pytest.mark.parametrize("kind", get_args(Kind))
+@pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("name", ["Rule", INCIDENT, ERROR_GROUP, LIMIT])
 def test_payload_has_no_secret_in_any_field(kind, name):
     [destination] = rules(f"{kind}: {SETTINGS.get(kind, PAGE + '/a')}").destinations
@@ -58,7 +56,7 @@ def test_payload_has_no_secret_in_any_field(kind, name):
     labels = {"alertname": name, "environment": URL}
     notification = Notification("firing", labels, annotations, 1, path=path)
 
-    body = json.dumps(build_payload(destination, [notification], PAGE, 1))
+    body = json.dumps(destination.payload([notification], PAGE, 1))
 
     assert SECRET not in body
     assert "REDACTED" in body

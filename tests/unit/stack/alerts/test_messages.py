@@ -8,7 +8,6 @@ import pytest
 from kit.stack.alerts import rules
 from kit.stack.notifier import PAGE, notifier
 from zerostate.errors import ConfigError
-from zerostate.stack.alerts.formats.payloads import build_payload
 from zerostate.stack.alerts.notifications import INCIDENT, Notification
 from zerostate.stack.alerts.transports.failures import UnreachableError
 
@@ -27,7 +26,7 @@ def _payload(kind, text, count=1, link=PAGE):
     [destination] = rules(f"{kind}: {_SETTINGS[kind]}").destinations
     annotations = {"summary": text, "errors": text, "link": link}
     notification = Notification("firing", {"alertname": INCIDENT}, annotations, 1)
-    return build_payload(destination, [notification] * count, PAGE, 1)
+    return destination.payload([notification] * count, PAGE, 1)
 
 
 @pytest.mark.parametrize("kind", _SETTINGS)

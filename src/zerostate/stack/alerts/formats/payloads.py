@@ -1,12 +1,9 @@
-"""The request bodies for each kind of destination."""
+"""The request bodies that programs read, in Alertmanager's formats."""
 
 import json
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from zerostate.stack.alerts.destinations import Destination
-from zerostate.stack.alerts.formats import messages
-from zerostate.stack.alerts.masking import masked
 from zerostate.stack.alerts.notifications import (
     Notification,
     format_time,
@@ -25,30 +22,6 @@ _ZERO_TIME: Final = "0001-01-01T00:00:00Z"
 _FNV_OFFSET: Final = 0xCBF29CE484222325
 _FNV_PRIME: Final = 0x100000001B3
 """Parameters of the 64-bit FNV-1a hash."""
-
-
-def build_payload(  # noqa: PLR0911  # one for each kind
-    destination: Destination, batch: Sequence[Notification], page_url: str, now_ns: int
-) -> object:
-    """Return the body of a request, without secrets. A webhook gets one notification."""
-    batch = [masked(each) for each in batch]
-    match destination.kind:
-        case "webhook":
-            return webhook_payload(batch[0], page_url)
-        case "alertmanager":
-            return alertmanager_payload(batch, page_url, now_ns)
-        case "slack":
-            return messages.slack_payload(batch, page_url)
-        case "discord":
-            return messages.discord_payload(batch, page_url)
-        case "telegram":
-            return messages.telegram_payload(batch, page_url, destination.settings.url)
-        case "teams":
-            return messages.teams_payload(batch, page_url)
-        case "ntfy":
-            return messages.ntfy_payload(batch, page_url, destination.settings.url)
-        case "email":
-            return messages.email_payload(batch, page_url)
 
 
 def webhook_payload(notice: Notification, page_url: str) -> dict[str, object]:

@@ -10,9 +10,8 @@ from typing import Final, Protocol, final
 
 from zerostate._base.backoff import Backoff
 from zerostate.clock import Clock
-from zerostate.stack.alerts.destinations import Destination, Kind
+from zerostate.stack.alerts.destinations import Destination
 from zerostate.stack.alerts.formats.messages import MAX_ITEMS
-from zerostate.stack.alerts.formats.payloads import build_payload
 from zerostate.stack.alerts.notifications import INCIDENT, Notification
 from zerostate.stack.alerts.transports.failures import DeliveryError, UnreachableError
 from zerostate.units import NS_PER_S
@@ -31,16 +30,6 @@ IDLE_NS: Final = 10 * NS_PER_S
 """The interval at which expired silences and alerts to renew are noticed."""
 
 RESEND_INTERVAL_NS: Final = 60 * NS_PER_S
-
-_MESSAGE_INTERVALS_S: Final[Mapping[Kind, int]] = {
-    "slack": 1,
-    "teams": 1,
-    "discord": 2,
-    "telegram": 3,
-    "ntfy": 5,
-    "email": 5,
-}
-"""The pace of the destinations that people read, which stays within their rate limits."""
 
 REJECTED_NS: Final = 3_600 * NS_PER_S
 """A message is dropped if it has been rejected for this long while others were accepted."""
@@ -160,7 +149,7 @@ class Channel:
         logged = self.problem and self.summary
         try:
             problem = await self._send_waiting()
-            if self.destination.kind == "alertmanager" and not self._is_paused():
+            if self.destination.traits.renews_alerts and not self._is_paused():
                 problem = await self._resend() or problem
         except Exception as error:  # noqa: BLE001  # task entry point: a bug must not stop the stack
             _log.exception("alerts: delivery to %s failed", self.destination.name)
@@ -190,8 +179,8 @@ class Channel:
         for number, notification in ready.items():
             alerts.setdefault(notification.key, deque()).append(number)
         due = [own for own in alerts.values() if not self._refusals.postpones(own[0])]
-        if self.destination.kind in _MESSAGE_INTERVALS_S:
-            problem = await self._send_message(ready, due)
+        if (interval_s := self.destination.traits.message_interval_s) is not None:
+            problem = await self._send_message(ready, due, interval_s)
         else:
             problem = await self._send_each(due)
         return problem if problem or len(due) == len(alerts) else None
@@ -218,7 +207,10 @@ class Channel:
         return self._attempts[number] if rejection and rejection.is_permanent else 0
 
     async def _send_message(
-        self, ready: Mapping[int, Notification], alerts: Sequence[Sequence[int]]
+        self,
+        ready: Mapping[int, Notification],
+        alerts: Sequence[Sequence[int]],
+        interval_s: int,
     ) -> str | None:
         """Send one message: the next notification, or a summary if many are waiting."""
         if not alerts:
@@ -233,8 +225,7 @@ class Channel:
         else:
             batch = [min((own[0] for own in alerts), key=self._attempts.__getitem__)]
         problem = await self._attempt(batch)
-        interval_ns = _MESSAGE_INTERVALS_S[self.destination.kind] * NS_PER_S
-        next_ns = self._clock.monotonic_ns() + interval_ns
+        next_ns = self._clock.monotonic_ns() + interval_s * NS_PER_S
         self._paused_until_ns = max(self._paused_until_ns, next_ns)
         if not problem and len(batch) < len(ready):
             self._due_ns = next_ns
@@ -275,7 +266,7 @@ class Channel:
     async def _request(self, batch: Sequence[Notification]) -> DeliveryError | None:
         destination, now_ns = self.destination, self._clock.wall_ns()
         try:
-            await self._post(build_payload(destination, batch, self._page_url, now_ns))
+            await self._post(destination.payload(batch, self._page_url, now_ns))
         except DeliveryError as error:
             self.counts["failed"] += 1
             self.summary = error.summary

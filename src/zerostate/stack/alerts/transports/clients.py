@@ -20,7 +20,7 @@ class Clients:
         self._accounts = WeakValueDictionary[tuple[str, str, str], Account]()
 
     def open(self, destination: Destination) -> Client:
-        if destination.kind != "email":
+        if destination.traits.protocol == "http":
             return Webhook(destination)
         settings = destination.settings
         account = Account(settings.username, settings.password, self._clock)

@@ -8,7 +8,6 @@ from typing import Final
 
 from zerostate.clock import Clock
 from zerostate.stack.alerts.destinations import Destination
-from zerostate.stack.alerts.formats.payloads import build_payload
 from zerostate.stack.alerts.notifications import NAME_LABEL, TEST, Notification
 from zerostate.stack.alerts.transports.clients import Clients
 from zerostate.stack.alerts.transports.failures import DeliveryError
@@ -30,7 +29,7 @@ async def send_tests(
         environment = destination.settings.environment
         own = labels | ({"environment": environment} if environment else {})
         message = Notification("firing", own, {"summary": _SUMMARY}, now_ns)
-        payload = build_payload(destination, [message], page_url, now_ns)
+        payload = destination.payload([message], page_url, now_ns)
         async with aclosing(clients.open(destination)) as client:
             try:
                 await client.post(payload)

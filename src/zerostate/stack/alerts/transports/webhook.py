@@ -65,9 +65,8 @@ class Webhook:
             reply = await client.post(body, {"Content-Type": "application/json"})
         except (RetryableError, ConfigError) as error:
             raise UnreachableError(str(error)) from error
-        # For a plain webhook, the status is the whole contract.
-        is_plain = self._destination.kind == "webhook"
-        if not reply.is_success or (not is_plain and _denies_success(reply.body)):
+        checks_body = self._destination.traits.checks_response_body
+        if not reply.is_success or (checks_body and _denies_success(reply.body)):
             raise self._failure(client.origin, reply)
 
     def _failure(self, origin: str, reply: Reply) -> DeliveryError:
