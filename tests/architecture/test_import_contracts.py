@@ -15,6 +15,10 @@ VIOLATIONS = {
         "node",
         "zerostate.stack",
     ),
+    "the MCP server is above the commands whose text it returns": (
+        "cli.stack",
+        "zerostate.cli.mcp",
+    ),
     "the network is layered": ("telemetry", "zerostate.p2p"),
     "the stack is layered": ("stack.otlp", "zerostate.stack.store"),
     "the store is layered": ("stack.store.model", "zerostate.stack.store.queries"),
@@ -35,6 +39,7 @@ VIOLATIONS = {
         "guild",
         "opentelemetry.trace",
     ),
+    "the MCP SDK is confined to one package": ("cli.stack", "mcp"),
     "web3 and the EVM are confined to one package each": ("payment", "web3"),
     "query engines are confined to their store backends": (
         "stack.query",

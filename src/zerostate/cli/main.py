@@ -31,6 +31,7 @@ from zerostate.cli.failures import (
 )
 from zerostate.cli.help import MainGroup
 from zerostate.cli.home_paths import expand_path_parameters
+from zerostate.cli.mcp.command import mcp
 from zerostate.cli.node.channel import channel_app
 from zerostate.cli.node.guild import guild_app
 from zerostate.cli.node.key import key_app
@@ -51,7 +52,6 @@ from zerostate.cli.stack.commands import (
     errors,
     findings,
     incidents,
-    mcp,
     metrics,
     queries,
     repair,

@@ -12,8 +12,8 @@ from kit.page.spans import send
 from kit.processes.stack import StackProcess
 from kit.stack.recording import Recording
 from zerostate.cli.main import main
+from zerostate.cli.mcp.server import TraceTools
 from zerostate.cli.query import open_query
-from zerostate.cli.stack.mcp_server import TraceTools
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 

@@ -9,8 +9,8 @@ import pytest
 
 from kit.stack.cli_client import store_client
 from kit.stack.shop import shop_store
+from zerostate.cli.mcp.server import TraceTools
 from zerostate.cli.stack.comparison import compare, table
-from zerostate.cli.stack.mcp_server import TraceTools
 from zerostate.cli.trace.findings import critical_path_lines
 from zerostate.stack.api.jaeger.adjusters import timed
 from zerostate.stack.error_groups import addresses

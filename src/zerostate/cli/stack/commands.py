@@ -233,20 +233,6 @@ def incidents(
     return run_async(listing, as_json=as_json)
 
 
-def mcp(
-    url: StackUrl = DEFAULT_UI_URL,
-    _verbose: Verbose = False,
-) -> int:
-    """Serve read-only trace queries to AI assistants.
-
-    Runs a Model Context Protocol (MCP) server on standard input and output. It is
-    normally started by the assistant.
-    """
-    from zerostate.cli.stack.mcp_server import serve
-
-    return serve(url)
-
-
 def backup(
     to: Annotated[Path, argument("DIR", "Backup directory to create.")],
     *,

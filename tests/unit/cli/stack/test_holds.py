@@ -10,10 +10,10 @@ import pytest
 
 from kit.stack.holds import hold
 from zerostate.cli.main import main
+from zerostate.cli.mcp.responses import MAX_RESPONSE_CHARS
+from zerostate.cli.mcp.server import TraceTools
 from zerostate.cli.query import QueryClient
 from zerostate.cli.stack import incidents
-from zerostate.cli.stack.mcp_responses import MAX_RESPONSE_CHARS
-from zerostate.cli.stack.mcp_server import TraceTools
 
 _EMPTY = {
     "incidents": [],

@@ -14,7 +14,7 @@ from kit.stack.cli_client import stack_client, store_client
 from kit.stack.logs import log_request, text_record
 from kit.stack.spans import batch, of_service, span, trace_id
 from kit.stack.temp_store import async_temporary_store
-from zerostate.cli.stack.mcp_run_tools import RunTools
+from zerostate.cli.mcp.run_tools import RunTools
 from zerostate.errors import ConfigError
 from zerostate.stack.otlp import SpanKind
 

@@ -11,8 +11,8 @@ import kit.stack.spans as kit
 from kit.stack.cli_client import store_client
 from kit.stack.spans import batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
-from zerostate.cli.stack.mcp_arguments import restrict
-from zerostate.cli.stack.mcp_server import TraceTools, build_server
+from zerostate.cli.mcp.arguments import restrict
+from zerostate.cli.mcp.server import TraceTools, build_server
 from zerostate.stack.traceql import parse
 
 

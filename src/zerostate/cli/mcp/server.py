@@ -16,6 +16,9 @@ from mcp_types import ToolAnnotations
 
 from zerostate import __version__
 from zerostate.cli.failures import EXIT_OK, one_line
+from zerostate.cli.mcp.arguments import StrictServer, restrict
+from zerostate.cli.mcp.responses import join_page, join_truncated
+from zerostate.cli.mcp.run_tools import RunTools
 from zerostate.cli.options import seconds_of
 from zerostate.cli.profiles import profile_lines
 from zerostate.cli.query import QueryClient, open_query, trace_prefix
@@ -24,9 +27,6 @@ from zerostate.cli.stack.comparison import compare, table
 from zerostate.cli.stack.error_groups import error_lines, fetch_errors
 from zerostate.cli.stack.gaps import error_gaps, incident_gaps
 from zerostate.cli.stack.incidents import fetch_incidents, incident_lines
-from zerostate.cli.stack.mcp_arguments import StrictServer, restrict
-from zerostate.cli.stack.mcp_responses import join_page, join_truncated
-from zerostate.cli.stack.mcp_run_tools import RunTools
 from zerostate.cli.stack.metrics import (
     PlottedSeries,
     compute,

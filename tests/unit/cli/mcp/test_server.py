@@ -12,8 +12,8 @@ import kit.stack.spans as kit
 from kit.stack.cli_client import stack_client
 from kit.stack.spans import batch, of_service, span, trace_id
 from kit.stack.traffic import during, edited, traffic
-from zerostate.cli.stack.mcp_responses import MAX_RESPONSE_CHARS, join_truncated
-from zerostate.cli.stack.mcp_server import TraceTools
+from zerostate.cli.mcp.responses import MAX_RESPONSE_CHARS, join_truncated
+from zerostate.cli.mcp.server import TraceTools
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.otlp import Event, SpanKind
 

@@ -1,0 +1,1 @@
+"""The Model Context Protocol server, whose tools return the text of the commands."""
