@@ -1,7 +1,7 @@
 """Rendering of a trace as a text tree."""
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -9,24 +9,18 @@ from zerostate.cli.cells import cell_len
 from zerostate.cli.failures import one_line
 from zerostate.cli.repeated_calls import fold, repeated_calls
 from zerostate.cli.text import display_name, fill, format_count
-from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
 from zerostate.trace_analysis.critical_path import (
     critical_path,
     time_on_path,
 )
 from zerostate.trace_analysis.error_groups.fingerprint import named_type
 from zerostate.trace_analysis.readable_names import readable_name
-from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.requests.senders.standard_form import (
-    SpanFacts,
-    with_event_facts,
-)
-from zerostate.trace_analysis.span_kind import Kind
 from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.trace_analysis.span_summary import summary_of, token_usage, tokens_text
 from zerostate.trace_analysis.trace_title import title_of
 from zerostate.trace_analysis.unfinished import unfinished_spans
 from zerostate.units import format_duration
+from zerostate.verification.analysed_spans import analysed_span, timed_span
 from zerostate.verification.traces import Trace, TraceSpan
 
 MAX_ROWS: Final = 2000
@@ -306,30 +300,3 @@ def _type_name(kind: str, exceptions: Sequence[Mapping[str, object]]) -> str:
     if exceptions and exceptions[-1].get("exception.type") == kind:
         return named_type(kind, str(exceptions[-1].get("exception.stacktrace", "")))
     return kind
-
-
-def analysed_span(span: TraceSpan) -> AnalysedSpan:
-    of_events = (pair for event in span.events for pair in event.attributes.items())
-    sent = SpanFacts(
-        span.name,
-        Kind.__members__.get(span.kind, Kind.INTERNAL),
-        with_event_facts(span.attributes, of_events),
-        span.status_message if span.status == "ERROR" else None,
-        span.scope,
-    )
-    return AnalysedSpan.of(timed_span(span), span.service, sent)
-
-
-def timed_span(span: TraceSpan) -> TimedSpan:
-    clock: Hashable = host_of(span.resource) or repr(span.resource)
-    return TimedSpan(
-        span.span_id,
-        span.parent_span_id,
-        span.start_ns,
-        span.start_ns + span.duration_ns,
-        clock,
-        span.kind == "CONSUMER",
-        span.kind == "CLIENT" and span.status != "ERROR",
-        span.kind == "CLIENT",
-        span.name,
-    )

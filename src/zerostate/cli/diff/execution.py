@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 from zerostate._base.failures import Failure
 from zerostate._base.working_tree import working_tree
 from zerostate.cli.diff import rendering
-from zerostate.cli.diff.sources import compare_runs
 from zerostate.cli.extras import MISSING_PACKAGE, missing_package
 from zerostate.cli.failures import (
     EXIT_ENVIRONMENT,
@@ -32,6 +31,7 @@ from zerostate.cli.output import (
     print_notes,
     print_text,
 )
+from zerostate.diff.sources import compare_runs
 from zerostate.errors import ConfigError, InternalError, OutputError, ZeroStateError
 
 if TYPE_CHECKING:

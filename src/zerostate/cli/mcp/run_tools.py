@@ -4,12 +4,12 @@ import os
 from typing import Any, Final, final
 
 from zerostate.cli.diff.rendering import text_lines
-from zerostate.cli.diff.sources import OpenStack, compare_runs
 from zerostate.cli.mcp.responses import join_page
 from zerostate.cli.query import QueryClient, trace_prefix
 from zerostate.cli.responses import check_response
 from zerostate.cli.stack import logs
 from zerostate.cli.stack.gaps import view_gaps
+from zerostate.diff.sources import OpenStack, compare_runs
 from zerostate.errors import ConfigError
 from zerostate.stack.api.native.schemas import Logs
 from zerostate.trace_analysis.gaps.kinds import GapKind

@@ -4,7 +4,7 @@ from zerostate.cli.failures import one_line
 from zerostate.cli.query import QueryClient
 from zerostate.cli.responses import check_response
 from zerostate.cli.text import display_name
-from zerostate.cli.tree import MAX_NAME_CHARS, MAX_SERVICE_CHARS, timed_span
+from zerostate.cli.tree import MAX_NAME_CHARS, MAX_SERVICE_CHARS
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.findings.schemas import Finding, TraceFindings
 from zerostate.trace_analysis.critical_path import path_columns, summarise_path
@@ -12,6 +12,7 @@ from zerostate.trace_analysis.findings.detectors import finding_line
 from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.trace_analysis.span_summary import summary_of
 from zerostate.units import format_duration
+from zerostate.verification.analysed_spans import timed_span
 from zerostate.verification.traces import Trace
 
 

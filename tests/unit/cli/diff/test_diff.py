@@ -290,7 +290,7 @@ def test_github_gets_an_escaped_annotation_for_each_cause(tmp_path, capfd, monke
 
 
 def test_internal_error_does_not_look_like_a_regression(diff, monkeypatch):
-    monkeypatch.setattr("zerostate.cli.diff.sources.difference", None)
+    monkeypatch.setattr("zerostate.diff.sources.difference", None)
 
     assert diff([unit("t")], [unit("t")])[0] == 3
 

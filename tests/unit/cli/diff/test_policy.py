@@ -5,9 +5,9 @@ import json
 import pytest
 
 from kit.recorded_runs import AUTHOR, BOOKS, unit, write
-from zerostate.cli.diff.policy import Policy
 from zerostate.cli.diff.rendering import text_lines
 from zerostate.cli.main import main
+from zerostate.diff.policy import Policy
 from zerostate.trace_analysis.findings.finding import Finding, FindingKind
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import Operation

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from zerostate._base.settings_file import no_such_setting, read_text
-from zerostate.cli.diff.released_statements import released_statements
 from zerostate.cli.text import format_count
+from zerostate.diff.released_statements import released_statements
 from zerostate.errors import ConfigError
 from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.readable_names import readable_name

@@ -13,8 +13,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from zerostate.cli.diff.policy import read_policy
-from zerostate.cli.tree import analysed_span
+from zerostate.diff.policy import read_policy
 from zerostate.errors import ConfigError, QueryError
 from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.runs.differences import Difference, difference
@@ -25,6 +24,7 @@ from zerostate.trace_analysis.service_names import (
     NAMESPACE_KEY,
     selects,
 )
+from zerostate.verification.analysed_spans import analysed_span
 from zerostate.verification.traces import TraceSpan, parse_trace
 
 if TYPE_CHECKING:

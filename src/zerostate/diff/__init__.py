@@ -1,0 +1,1 @@
+"""The comparison of two recorded runs, under the policy of a project."""
