@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Final
 
 from zerostate._base.settings_file import no_such_setting, read_text
-from zerostate.cli.text import format_count
 from zerostate.diff.released_statements import released_statements
 from zerostate.errors import ConfigError
 from zerostate.trace_analysis.findings.finding import FindingKind
@@ -59,8 +58,8 @@ class Policy:
                 for each in kept
             )
         if ignored:
-            count = format_count(ignored, "regression")
-            result.notes.append(f"pyproject.toml ignores {count}.")
+            noun = "regression" if ignored == 1 else "regressions"
+            result.notes.append(f"pyproject.toml ignores {ignored:,} {noun}.")
 
     def _ignores(
         self, operation: Operation, change: Change, former_texts: Iterable[str]

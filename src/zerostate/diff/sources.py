@@ -7,11 +7,10 @@ import os
 import re
 import zlib
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from zerostate.diff.policy import read_policy
 from zerostate.errors import ConfigError, QueryError
@@ -25,10 +24,7 @@ from zerostate.trace_analysis.service_names import (
     selects,
 )
 from zerostate.verification.analysed_spans import analysed_span
-from zerostate.verification.traces import TraceSpan, parse_trace
-
-if TYPE_CHECKING:
-    from zerostate.cli.query import QueryClient
+from zerostate.verification.traces import Trace, TraceSpan, parse_trace
 
 MAX_FILE_BYTES: Final = 1 << 30
 """Size of a run after decompression: about a million spans, which are held in memory."""
@@ -38,7 +34,8 @@ MAX_DOCUMENT_CHARS: Final = 256 << 20
 
 _TRACE_ID: Final = re.compile(r"[0-9a-fA-F]{4,32}")
 
-OpenStack = Callable[[], AbstractAsyncContextManager["QueryClient"]]
+FetchTrace = Callable[[str], Awaitable[Trace]]
+"""A function that returns a stored trace, given its id or a prefix of it."""
 
 
 class _Recording(NamedTuple):
@@ -53,12 +50,12 @@ class _Recording(NamedTuple):
 async def compare_runs(
     before: Sequence[str],
     after: str,
-    stack: OpenStack,
+    fetch_trace: FetchTrace,
     *,
     service: str = "",
     environment: str = "",
 ) -> Difference:
-    """Compare files or trace ids by the project's policy. `stack` is opened only for a trace id.
+    """Compare files or trace ids by the project's policy.
 
     `service` and `environment` select the traces that have such a span.
 
@@ -76,8 +73,8 @@ async def compare_runs(
         }
 
     policy = read_policy(Path.cwd())
-    earlier = [await _load(each, stack, is_selected) for each in before]
-    later = await _load(after, stack, is_selected)
+    earlier = [await _load(each, fetch_trace, is_selected) for each in before]
+    later = await _load(after, fetch_trace, is_selected)
     runs = merge_runs([each.run for each in earlier]), later.run
     untraced = _describe_untraced(earlier, later)
     old, new = matched_summaries(*runs)
@@ -129,15 +126,12 @@ def _is_from(scope: str, instrumentation: str) -> bool:
 
 
 async def _load(
-    source: str, stack: OpenStack, is_selected: Callable[[TraceSpan], bool]
+    source: str, fetch_trace: FetchTrace, is_selected: Callable[[TraceSpan], bool]
 ) -> _Recording:
     traces: Iterable[Iterable[TraceSpan]]
     available: set[str] = set()
     if _TRACE_ID.fullmatch(source.strip()) and not _path(source).exists():
-        from zerostate.cli.query import trace_prefix  # noqa: PLC0415  # needs the extra cli
-
-        async with stack() as query:
-            traces = [(await query.trace(trace_prefix(source))).spans]
+        traces = [(await fetch_trace(source)).spans]
     else:
         traces, available = _read_file(_path(source))
     run = read_run(

@@ -5,12 +5,11 @@ import asyncio
 import os
 import traceback
 from collections.abc import Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from zerostate._base.failures import Failure
 from zerostate._base.working_tree import working_tree
@@ -33,9 +32,7 @@ from zerostate.cli.output import (
 )
 from zerostate.diff.sources import compare_runs
 from zerostate.errors import ConfigError, InternalError, OutputError, ZeroStateError
-
-if TYPE_CHECKING:
-    from zerostate.cli.query import QueryClient
+from zerostate.verification.traces import Trace
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,8 +93,8 @@ def main(arguments: Sequence[str]) -> int:
 async def _show(options: DiffOptions) -> int:
     if options.as_json and options.as_markdown:
         raise ConfigError("--json cannot be combined with --markdown")
-    stack = partial(_open_stack, options.url)
-    result = await compare_runs(options.before, options.after, stack)
+    fetch_trace = partial(_fetch_trace, options.url)
+    result = await compare_runs(options.before, options.after, fetch_trace)
     if not options.check and find_spec("numpy") is None:
         result.notes.append("Times were not compared, because that needs NumPy.")
     if options.as_json:
@@ -112,7 +109,8 @@ async def _show(options: DiffOptions) -> int:
     return EXIT_TASK if options.check and result.regressions else EXIT_OK
 
 
-def _open_stack(url: str) -> "AbstractAsyncContextManager[QueryClient]":
-    from zerostate.cli.query import open_query  # noqa: PLC0415  # needs the extra cli
+async def _fetch_trace(url: str, trace_id: str) -> Trace:
+    from zerostate.cli.query import open_query, trace_prefix  # noqa: PLC0415  # needs the extra cli
 
-    return open_query(url)
+    async with open_query(url) as query:
+        return await query.trace(trace_prefix(trace_id))

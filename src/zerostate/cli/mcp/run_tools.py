@@ -1,6 +1,8 @@
 """The MCP tools that compare runs and search logs; see `server` for the conventions."""
 
 import os
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from typing import Any, Final, final
 
 from zerostate.cli.diff.rendering import text_lines
@@ -9,10 +11,11 @@ from zerostate.cli.query import QueryClient, trace_prefix
 from zerostate.cli.responses import check_response
 from zerostate.cli.stack import logs
 from zerostate.cli.stack.gaps import view_gaps
-from zerostate.diff.sources import OpenStack, compare_runs
+from zerostate.diff.sources import compare_runs
 from zerostate.errors import ConfigError
 from zerostate.stack.api.native.schemas import Logs
 from zerostate.trace_analysis.gaps.kinds import GapKind
+from zerostate.verification.traces import Trace
 
 MAX_RECORDS: Final = 1000
 
@@ -21,7 +24,9 @@ _ID_CHARS: Final = 32
 
 @final
 class RunTools:
-    def __init__(self, stack: OpenStack) -> None:
+    def __init__(
+        self, stack: Callable[[], AbstractAsyncContextManager[QueryClient]]
+    ) -> None:
         self._stack = stack
 
     async def diff_runs(
@@ -46,7 +51,7 @@ class RunTools:
             if os.path.exists(path) and not os.path.isfile(path):  # noqa: ASYNC240, PTH110, PTH113  # never raise
                 raise ConfigError(f"{path} is not a regular file")
         result = await compare_runs(
-            [before], after, self._stack, service=service, environment=environment
+            [before], after, self._fetch_trace, service=service, environment=environment
         )
         return join_page((line for line, _ in text_lines(result)), offset)
 
@@ -93,6 +98,10 @@ class RunTools:
                 0, "The search was incomplete; matching records may be missing."
             )
         return join_page(lines or ["no matching log records", *gaps], offset)
+
+    async def _fetch_trace(self, trace_id: str) -> Trace:
+        async with self._stack() as query:
+            return await query.trace(trace_prefix(trace_id))
 
 
 async def _full_trace_id(query: QueryClient, trace_id: str) -> str:
