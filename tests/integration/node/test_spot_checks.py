@@ -15,8 +15,8 @@ from integration.node.test_lost_executors import FIRST, SECOND, paid_by
 from kit.node.dishonest import falsifying
 from kit.node.task_world import open_world
 from kit.stack.recorded_task import recording_of
-from zerostate.cli.task.receipt import ProofFiles, verify
 from zerostate.execution.examples import sha256_module
+from zerostate.execution.proof import ProofFiles, verify
 from zerostate.execution.runner import TaskRunner
 from zerostate.node.control.tasks import TaskCommands
 from zerostate.node.submission import JobPart

@@ -371,8 +371,13 @@ def verify(
     By default, the files named manifest, module, input, output and witness are read
     from the directory of RECEIPT, where a node stores them.
     """
-    from zerostate.cli.task.receipt import ProofFiles
-    from zerostate.cli.task.receipt import verify as verify_files
+    from zerostate.cli.task.receipt import (
+        VERDICT_EXIT_CODES,
+        verdict_json,
+        verdict_lines,
+    )
+    from zerostate.execution.proof import ProofFiles
+    from zerostate.execution.proof import verify as verify_files
 
     files = ProofFiles(
         receipt=receipt,
@@ -385,7 +390,7 @@ def verify(
     with json_errors(as_json=as_json):
         verdict = verify_files(files, rerun=rerun)
     if as_json:
-        print_json(verdict.as_json())
+        print_json(verdict_json(verdict))
     else:
-        print_lines(verdict.lines())
-    return verdict.exit_code
+        print_lines(verdict_lines(verdict))
+    return VERDICT_EXIT_CODES[verdict.verdict]

@@ -7,11 +7,11 @@ import json
 import pytest
 
 from zerostate.cli.main import main
-from zerostate.cli.task.receipt import ORDER_CAVEAT, UNSIGNED_CAVEAT
 from zerostate.evidence.identity import Identity
 from zerostate.evidence.receipt import Receipt, seal_receipt
 from zerostate.evidence.witness import seal_witness
 from zerostate.execution.manifest import Manifest, PriceTerms
+from zerostate.execution.proof import ORDER_CAVEAT, UNSIGNED_CAVEAT
 from zerostate.execution.signed_manifest import manifest_sha256, seal_manifest
 from zerostate.units import Minor
 
