@@ -1,12 +1,10 @@
 """``zerostate trace verify``: compare span attributes with signed and on-chain evidence."""
 
 import asyncio
-import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import partial
-from pathlib import Path
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
 from zerostate.cli.failures import (
     EXIT_CONFLICTING,
@@ -28,8 +26,7 @@ from zerostate.errors import (
     QueryError,
     TraceNotFoundError,
 )
-from zerostate.evidence.channel import ChannelStateEvidence, ChannelTerms
-from zerostate.evidence.ethereum import ZERO_ADDRESS, EthKey
+from zerostate.evidence.channel import ChannelStateEvidence
 from zerostate.ids import ChannelId
 from zerostate.semconv import spans
 from zerostate.verification.related_traces import (
@@ -42,12 +39,6 @@ from zerostate.verification.rows import Row
 from zerostate.verification.settlement import OnChainState, Settlement
 from zerostate.verification.traces import Trace, parse_trace
 from zerostate.verification.verdict import TraceVerdict, Verdict
-
-if TYPE_CHECKING:
-    from zerostate.payment.chain import Chain, TxHash, TxReceipt
-
-# web3 takes seconds to import, so it is only imported to query a chain.
-# ruff: noqa: PLC0415
 
 MAX_SETTLEMENTS: Final = 8
 """Maximum number of settlement traces to read. Payer and payee record one each."""
@@ -65,13 +56,6 @@ VERDICT_EXIT_CODES: Final[Mapping[Verdict, int]] = {
 }
 
 _HEADERS: Final = ("", "spans", "receipt", "channel", "chain")
-
-MAX_PAGES: Final = 64
-"""Maximum number of event pages to scan for the settlement transaction.
-
-A page covers up to 1,000 blocks. On a longer chain the transaction may not be found,
-but the channel's state still shows how it was settled.
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,51 +160,6 @@ async def prepare_verification(
     return partial(verify_task_traces, StoredTaskTraces(trace, settlements), lookup)
 
 
-def query_chain(
-    url: str, terms: ChannelTerms, tx_hashes: tuple[str, ...]
-) -> OnChainState:
-    """Query the channel's state at the latest block.
-
-    Only read calls are made, from a throwaway account.
-
-    Args:
-        url: JSON-RPC endpoint of the channel's chain.
-        terms: The channel terms that both parties signed.
-        tx_hashes: The settlement transactions that the trace claims.
-
-    Raises:
-        ConfigError: `url` is not an HTTP(S) URL.
-        InvalidQueryError: The channel is unfunded or on another chain.
-        ChainError: The chain is unreachable or lacks the channel contract.
-    """
-    import trio
-
-    if terms.contract == ZERO_ADDRESS:
-        raise InvalidQueryError(
-            "--chain: this channel is unfunded and not on any chain"
-        )
-
-    async def query_state() -> OnChainState:
-        from zerostate.payment.chain import ChainConfig
-        from zerostate.payment.chain.account import open_chain
-
-        with tempfile.TemporaryDirectory(prefix="zerostate-verify-") as folder:
-            config = ChainConfig(data_dir=Path(folder), url=url, confirmations=1)
-            async with open_chain(config, EthKey.generate()) as chain:
-                if chain.chain_id != terms.chain_id:
-                    raise InvalidQueryError(
-                        f"--chain: the node is on chain {chain.chain_id}; the channel "
-                        f"is on {terms.chain_id}"
-                    )
-                await chain.use_contract(terms.contract)
-                return await _read_chain_state(chain, terms.channel_id, tx_hashes)
-
-    try:
-        return trio.run(query_state)
-    except ChainUnreachableError as exc:
-        raise ChainUnreachableError(f"--chain: {exc}") from exc
-
-
 async def _settlements(query: QueryClient, trace_id: str) -> AsyncIterator[Trace]:
     count = 0
     for linked in await query.linked_traces(trace_id):
@@ -254,7 +193,15 @@ async def _verify_pages(query: QueryClient, trace_id: str) -> TaskTally | None:
 def _with_chain_state(
     url: str, payment: ChannelStateEvidence, settlement: Settlement
 ) -> Settlement:
-    state = query_chain(url, payment.terms, settlement.tx_hashes)
+    # The payment package is slow to import, and needs the extra node.
+    from zerostate.payment.settlement_query import query_chain  # noqa: PLC0415  # see above
+
+    try:
+        state = query_chain(url, payment.terms, settlement.tx_hashes)
+    except ChainUnreachableError as exc:
+        raise ChainUnreachableError(f"--chain: {exc}") from exc
+    except InvalidQueryError as exc:
+        raise InvalidQueryError(f"--chain: {exc}") from exc
     return replace(settlement, answer=state)
 
 
@@ -315,47 +262,3 @@ def _elide(value: str) -> str:
         return text
     half = (MAX_VALUE_CHARS - 1) // 2
     return f"{text[:half]}…{text[-half:]}"
-
-
-async def _read_chain_state(
-    chain: "Chain", channel_id: ChannelId, tx_hashes: tuple[str, ...]
-) -> OnChainState:
-    channel = await chain.channel(channel_id)
-    receipt = await _receipt(chain, tx_hashes)
-    return OnChainState(
-        status=channel.status.name.lower(),
-        payer=channel.payer,
-        payee=channel.payee,
-        deposit=channel.deposit_payer,
-        nonce=channel.nonce,
-        net=channel.net,
-        has_transaction=None
-        if not tx_hashes
-        else receipt is not None and receipt.succeeded,
-        block_number=None if receipt is None else receipt.block.number,
-        settling_tx=await _settling_transaction(chain, channel_id),
-    )
-
-
-async def _receipt(chain: "Chain", tx_hashes: tuple[str, ...]) -> "TxReceipt | None":
-    from zerostate.payment.chain import TxHash
-
-    # Several claimed transactions are a mismatch regardless of the chain's state.
-    return await chain.receipt(TxHash(tx_hashes[0])) if len(tx_hashes) == 1 else None
-
-
-async def _settling_transaction(
-    chain: "Chain", channel_id: ChannelId
-) -> "TxHash | None":
-    from zerostate.payment.chain import Settled
-
-    since = None
-    for _page in range(MAX_PAGES):
-        page = await chain.events(since)
-        for event in page.events:
-            if isinstance(event.fact, Settled) and event.fact.channel_id == channel_id:
-                return event.tx_hash
-        if page.until == since:
-            return None
-        since = page.until
-    return None
