@@ -1,7 +1,7 @@
 """The span that a node holds open for a job."""
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import Final, final
 
@@ -18,7 +18,9 @@ MAX_JOB_S: Final = 365 * 86_400.0
 
 @final
 class JobSpan:
-    """A ``job.run`` span on the node. It starts on first use, and again after a restart.
+    """A ``job.run`` span on the node, with the job's counts of finished inputs.
+
+    It starts on first use, and again after a restart.
 
     Args:
         params: Parameters of ``job_run``.
@@ -37,8 +39,8 @@ class JobSpan:
         self._lock: Final = asyncio.Lock()
         self._request: asyncio.Task[Response] | None = None
         self._headers: Response | None = None
-        self._failed = 0
         self._update: asyncio.Task[None] | None = None
+        self.completed = self.failed = 0
 
     async def headers(self) -> Response:
         """Return the trace context for the job's tasks."""
@@ -71,30 +73,37 @@ class JobSpan:
         self._request, self._headers = request, headers
         self._on_start(started.result())
 
+    def count_completion(self) -> None:
+        """Count an input that has an output, from this run or an earlier one."""
+        self.completed += 1
+
     def count_failure(self) -> None:
         """Report an input that will not be retried, in the background."""
-        self._failed += 1
-        self._params["failed"] = self._failed
+        self.failed += 1
+        self._params["failed"] = self.failed
         if self._update is None or self._update.done():
             self._update = asyncio.create_task(self._send_failures())
 
     async def _send_failures(self) -> None:
         sent = 0
         with suppress(ZeroStateError):
-            while sent < self._failed:
-                sent = self._failed
+            while sent < self.failed:
+                sent = self.failed
                 params = {"job_id": self._params["job_id"], "failed": sent}
                 await self._node.call("job_update", params, timeout_s=REQUEST_TIMEOUT_S)
 
     async def end(
         self,
-        totals: Mapping[str, int],
+        cost: int,
         error_code: str = "",
         suspects: Collection[str] = (),
+        *,
+        inputs: int | None = None,
     ) -> None:
         """End the span, if it is open, as failed if `error_code` is set. Errors are ignored.
 
-        `suspects` has the executor of each suspect output.
+        `suspects` has the executor of each suspect output. `inputs` is their total number,
+        if it was unknown when the span started.
         """
         if self._update is not None:
             await self._update
@@ -104,7 +113,15 @@ class JobSpan:
             await (
                 self.headers()
             )  # a node that has restarted needs a span for the totals
-            params = {"job_id": self._params["job_id"], "error": error_code, **totals}
+            params = {
+                "job_id": self._params["job_id"],
+                "error": error_code,
+                "completed": self.completed,
+                "failed": self.failed,
+                "cost": cost,
+            }
+            if inputs is not None:
+                params["inputs"] = inputs
             if suspects:
                 params["suspect_outputs"] = len(suspects)
                 params["suspects"] = " ".join(sorted(set(suspects)))

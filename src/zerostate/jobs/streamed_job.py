@@ -56,7 +56,7 @@ def part_of(program: Program, ids: Mapping[str, object], task_input: Input) -> P
 
 @final
 class StreamedJob:
-    """The tasks, the totals and the span of a job. `run` and `start` need the event loop.
+    """The tasks and the span of a job. `run` and `start` need the event loop.
 
     Attributes:
         has_all_inputs: Set it when no more inputs will be started.
@@ -78,7 +78,7 @@ class StreamedJob:
         self._resumable: ResumableJob | None = None
         self._resources: Final = ExitStack()
         self._active: Final = set[asyncio.Task[Outcome]]()
-        self._totals: Final = Counter(inputs=0, completed=0, failed=0, cost=0)
+        self._inputs = self._cost = 0
         self._unchecked: Final = Counter[str]()
         self._error_code = ""
         self.has_all_inputs: Final = asyncio.Event()
@@ -127,7 +127,7 @@ class StreamedJob:
             await self._resumable.settle_earlier_runs({})
 
     def start(self, task_input: Input) -> asyncio.Task[Outcome]:
-        self._totals["inputs"] += 1
+        self._inputs += 1
         task = asyncio.create_task(self._process(task_input))
         self._active.add(task)
         task.add_done_callback(self._active.discard)
@@ -156,10 +156,9 @@ class StreamedJob:
             self._error_code = self._error_code or exc.code
             raise
         if isinstance(outcome, Attempt) and outcome.failure is not None:
-            self._totals["failed"] += 1
             self._span.count_failure()
         else:
-            self._totals["completed"] += 1
+            self._span.count_completion()
         return outcome
 
     async def _outcome(self, task_input: Input) -> Outcome:
@@ -169,7 +168,7 @@ class StreamedJob:
             )
             part.span = self._span
             attempt = await self._runner.run(part)
-            self._totals["cost"] += attempt.price
+            self._cost += attempt.price
             self._unchecked[attempt.unchecked_executor or ""] += 1
             return attempt
         processed = await self._resumable.process(*task_input)
@@ -180,17 +179,18 @@ class StreamedJob:
         return processed.attempt
 
     async def _end_span(self) -> None:
-        totals = dict(self._totals)
-        if self._params.get("inputs") is not None:
-            # A job that was cancelled has not read all its inputs.
-            del totals["inputs"]
-        mismatches = self._runner.mismatches
-        suspects = [each for each in self._unchecked.elements() if each in mismatches]
         if self._resumable:
             directory = self._resumable.directory
-            totals["cost"] = sum(directory.prices.values())
+            cost = sum(directory.prices.values())
             suspects = list(directory.suspect_outputs().values())
-        await self._span.end(totals, self._error_code, suspects)
+        else:
+            cost, mismatches = self._cost, self._runner.mismatches
+            suspects = [
+                each for each in self._unchecked.elements() if each in mismatches
+            ]
+        # A known total remains, because a cancelled job has not read all its inputs.
+        inputs = self._inputs if self._params.get("inputs") is None else None
+        await self._span.end(cost, self._error_code, suspects, inputs=inputs)
 
 
 def _of_one_kind(inputs: Iterable[Input], *, are_files: bool) -> Iterator[Input]:

@@ -17,7 +17,7 @@ def test_failure_during_an_update_is_reported_in_the_next():
 
     async def run():
         span.count_failure()
-        await span.end({})
+        await span.end(cost=0)
 
     span = JobSpan(SimpleNamespace(call=call), {"job_id": "job"})
     asyncio.run(run())

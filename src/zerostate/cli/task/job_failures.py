@@ -36,9 +36,6 @@ class JobFailures:
         self._groups: Final[dict[str, list[FailedInput]]] = {}
         self._keys: Final[dict[str, str]] = {}
 
-    def __len__(self) -> int:
-        return len(self._keys)
-
     def add(self, failed: FailedInput) -> list[str]:
         """Record a failure, and return its progress line unless its cause is familiar."""
         label, task_id, failure, stderr = failed

@@ -165,9 +165,12 @@ class _Job:
         self._trace: Response = {}
         self._resumed = 0
         self._is_recorded = True
-        self.completed = 0
         self.first_labels: Sequence[str] = ()
         self.error: Failure | None = None
+
+    @property
+    def completed(self) -> int:
+        return self._span.completed
 
     async def run(self, inputs: Mapping[str, Path]) -> None:
         slots = asyncio.Semaphore(MAX_ACTIVE)
@@ -186,11 +189,9 @@ class _Job:
                     task.add_done_callback(lambda _: slots.release())
         finally:
             reporter.cancel()
-            totals = {"completed": self.completed, "failed": len(self._failures)}
             error_code = self.error.code if self.error else ""
-            totals["cost"] = self._runner.cost
             suspects = self._directory.suspect_outputs().values()
-            await self._span.end(totals, error_code, suspects)
+            await self._span.end(self._runner.cost, error_code, suspects)
 
     async def _settle_earlier_runs(self, inputs: Mapping[str, Path]) -> dict[str, Path]:
         try:
@@ -211,13 +212,13 @@ class _Job:
         else:
             if processed is None:
                 self._resumed += 1
-                self.completed += 1
+                self._span.count_completion()
                 return
             attempt = processed.attempt
             if processed.has_changed:
                 print_notes([f"warning: {label} changed while it was being processed"])
             if attempt.failure is None:
-                self.completed += 1
+                self._span.count_completion()
                 self._executors[str(attempt.task.get("executor"))] += 1
             elif processed.is_hopeless or self.error is not None:
                 self._stop(attempt.failure)
@@ -258,7 +259,7 @@ class _Job:
         with suppress(OSError), _progress_display(total) as (show, interval_s):
             while True:
                 await asyncio.sleep(interval_s)
-                failed, compiling = len(self._failures), len(self._runner.compiling)
+                failed, compiling = self._span.failed, len(self._runner.compiling)
                 reason = next(iter(self._runner.waiting.values()), "")
                 status = (
                     f"{self._runner.running - compiling} running, {failed} failed,"
@@ -300,7 +301,7 @@ class _Job:
         yield from self._failures.lines()
         counts = {
             "from earlier runs": self._resumed,
-            "failed": len(self._failures),
+            "failed": self._span.failed,
             "retried": self._runner.retried,
         }
         total_cost = _cost_text(self._runner.cost, sum(self._directory.unpaid.values()))
