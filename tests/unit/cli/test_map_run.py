@@ -7,6 +7,7 @@ import tempfile
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -275,6 +276,22 @@ def test_summary_links_to_the_page_of_the_job(node, capsys):
 
     last = capsys.readouterr().out.splitlines()[-1]
     assert last.startswith("View it at http://ui/zs/trace/ab?job=job-")
+
+
+def test_summary_time_includes_the_preparation(node, monkeypatch, capfd):
+    clock = SimpleNamespace(monotonic=lambda: 0)
+
+    def connect_slowly(_path):
+        clock.monotonic = lambda: 42
+        return node
+
+    monkeypatch.setattr(map_run, "time", clock)
+    monkeypatch.setattr(map_run, "connect", connect_slowly)
+    write("a", "a")
+
+    run("a", as_json=False)
+
+    assert "; 42.0 s, " in capfd.readouterr().out
 
 
 def test_progress_says_why_tasks_wait(node, monkeypatch):

@@ -77,6 +77,7 @@ def run_map(
     Raises:
         ZeroStateError: The job could not be started.
     """
+    started_s = time.monotonic()
     with json_errors(as_json=as_json):
         inputs, program = label_inputs(paths, output_dir), Program.load(options)
         program = program.resuming(fingerprint_of_outputs(output_dir))
@@ -113,7 +114,9 @@ def run_map(
     if as_json:
         print_json(summary)
     else:
-        print_text(job.lines(len(inputs), output_dir, _peer_names(client)))
+        names = _peer_names(client)
+        elapsed_s = time.monotonic() - started_s
+        print_text(job.lines(len(inputs), output_dir, names, elapsed_s))
     if runner.warning:
         print_notes([one_line(f"warning: {runner.warning}")])
     if job.error is not None:
@@ -161,7 +164,6 @@ class _Job:
         self._active: Final[set[asyncio.Task[None]]] = set()
         self._failures: Final = JobFailures()
         self._executors: Final = Counter[str]()
-        self._started_s: Final = time.monotonic()
         self._trace: Response = {}
         self._resumed = 0
         self._is_recorded = True
@@ -293,7 +295,9 @@ class _Job:
             **({} if self.error is None else {"error": self.error.as_json()}),
         }
 
-    def lines(self, total: int, output_dir: Path, names: Response) -> Iterator[str]:
+    def lines(
+        self, total: int, output_dir: Path, names: Response, elapsed_s: float
+    ) -> Iterator[str]:
         def named(peer_id: str) -> str:
             name = names.get(peer_id)
             return one_line(f"{name} ({peer_id})") if name else peer_id
@@ -309,7 +313,7 @@ class _Job:
         yield (
             f"{self.completed} of {total} outputs in {output_dir}"
             f"{f' ({notes})' if notes else ''};"
-            f" {time.monotonic() - self._started_s:.1f} s, {total_cost}"
+            f" {elapsed_s:.1f} s, {total_cost}"
         )
         for executor, tasks in self._executors.most_common():
             yield f"{tasks:>6}  {named(executor)}"
