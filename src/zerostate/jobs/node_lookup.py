@@ -112,6 +112,11 @@ def _selected_path(node: Path | None, environ: Mapping[str, str]) -> tuple[Path,
         )
     try:
         return path, path.stat().st_mode
+    except FileNotFoundError as exc:
+        raise ConfigError(f"--node: {path}: {exc.strerror}").with_hint(
+            "check the path, or create a node with 'zerostate node init' or"
+            " 'zerostate node join'"
+        ) from exc
     except (OSError, ValueError) as exc:
         reason = getattr(exc, "strerror", None) or exc
         raise ConfigError(f"--node: {path}: {reason}") from exc

@@ -61,6 +61,13 @@ def test_invalid_node_path_is_rejected(tmp_path, content, message):
         control_socket(path, {})
 
 
+def test_missing_data_directory_suggests_creating_a_node(tmp_path):
+    with pytest.raises(ConfigError) as raised:
+        control_socket(tmp_path / "missing", {})
+
+    assert "zerostate node init" in raised.value.hint
+
+
 def test_directory_without_socket_is_not_running(tmp_path):
     with pytest.raises(NodeNotRunningError, match="no node is running in"):
         control_socket(tmp_path, {})
