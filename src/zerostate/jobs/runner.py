@@ -6,6 +6,7 @@ submission. Any step can therefore be repeated after a crash without paying twic
 
 import asyncio
 import hashlib
+import logging
 import secrets
 import tempfile
 import time
@@ -65,6 +66,8 @@ _INTERRUPTION_CODES: Final = frozenset(
 """Failures that neither the module nor an executor caused. The next attempt is no retry."""
 
 _Result = TypeVar("_Result")
+
+_logger: Final = logging.getLogger("zerostate.client")
 
 
 def new_job_id() -> str:
@@ -352,6 +355,14 @@ class JobRunner:
             self.waiting.pop(part.task_id, None)
             on_stage("ended")
 
+    def _note_phase(self, task_id: str, phase: str) -> None:
+        if phase != PHASES[spans.EXECUTION_COMPILE.name]:
+            self.compiling.discard(task_id)
+            return
+        if not self.compiling:
+            _logger.info("an executor is compiling the module")
+        self.compiling.add(task_id)
+
     async def _is_too_late_to_cancel(self, part: Part) -> bool:
         try:
             await self._call("task_cancel", {"task_id": part.task_id})
@@ -376,10 +387,7 @@ class JobRunner:
 
         def on_progress(stage: str, text: str, data: Response) -> None:
             nonlocal is_new
-            if text == PHASES[spans.EXECUTION_COMPILE.name]:
-                self.compiling.add(task_id)
-            else:
-                self.compiling.discard(task_id)
+            self._note_phase(task_id, text)
             self.waiting.pop(task_id, None)
             if reason := data.get("waiting"):
                 self.waiting[task_id] = str(reason)

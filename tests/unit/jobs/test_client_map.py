@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+import logging
 import threading
 from concurrent.futures import CancelledError
 from pathlib import Path
@@ -17,6 +18,8 @@ from zerostate.errors import ConfigError, PriceError, ProcessError
 from zerostate.jobs import read_ahead
 from zerostate.jobs.control import ControlError
 from zerostate.jobs.options import TaskOptions
+from zerostate.semconv import spans
+from zerostate.semconv.task_phases import PHASES
 
 MODULE = TASKS / "word_count.wasm"
 TRACE_ID = "ab" * 16
@@ -284,3 +287,18 @@ def test_cost_includes_a_killed_runs_task_that_is_no_longer_needed(node):
     _run([b"changed"])
 
     assert node.totals[-1]["cost"] == 2 * PRICE
+
+
+def test_compilation_is_logged(node, monkeypatch, caplog):
+    submit = node._submit
+
+    def compile_first(params, on_progress):
+        on_progress("task.progress", PHASES[spans.EXECUTION_COMPILE.name], {})
+        return submit(params, on_progress)
+
+    monkeypatch.setattr(node, "_submit", compile_first)
+
+    with caplog.at_level(logging.INFO, "zerostate.client"):
+        _run([b"x"])
+
+    assert caplog.text.count("compiling the module") == 1
