@@ -73,3 +73,35 @@ def test_peer_incident_links_to_the_lost_task_and_its_job(page: Page, tmp_path) 
         expect(page.locator(".incident-side")).to_contain_text("task.run")
         expect(page.locator(".incident-top")).not_to_contain_text("task.executor.check")
         page.goto("about:blank")
+
+
+def test_unexplained_incident_shows_what_happened_meanwhile(
+    phone: Page, tmp_path
+) -> None:
+    with StackProcess(tmp_path) as stack:
+        url = stack.ready["ui"]
+        export(stack.ready["otlp_http"], during(400, 520, own=900))
+        [incident] = incidents_at(url)
+        assert not incident["reasons"]
+        explained = incident | {"id": "b" * 16, "title": _TENANT, "reasons": [{}]}
+        cpu = {"service": "api", "name": "process.cpu.utilization", "unit": "1"}
+        cpu |= {"attributes": {}, "statistic": "value", "before": 0.1, "during": 0.9}
+        phone.route(
+            "**/api/zs/incidents?start=*",
+            lambda route: route.fulfill(json={"incidents": [incident, explained]}),
+        )
+        phone.route(
+            "**/api/zs/incidents/*/changes*",
+            lambda route: route.fulfill(json=route.fetch().json() | {"metrics": [cpu]}),
+        )
+
+        phone.goto(f"{url}/incidents/{incident['id']}")
+
+        row = phone.get_by_role("heading", name="Meanwhile").locator("..")
+        expect(row).to_contain_text("Its CPU usage rose")
+        overlap = row.get_by_role("link", name=_TENANT)
+        expect(overlap).to_have_attribute("href", f"/incidents/{explained['id']}")
+        expect(phone.locator("[aria-busy]")).to_have_count(0)
+        fits(phone)
+        accessible(phone)
+        phone.goto("about:blank")
