@@ -127,11 +127,16 @@ class StatementCounts:
         return cls(rows, list(names), inexact_s, read_spans)
 
     def during(self, times_s: Collection[int]) -> Self:
-        own_s = [e for e in np.unique(self.rows["at_s"]).tolist() if e in times_s]
+        rows = self.rows
+        if len(rows):
+            own_s = [e for e in np.unique(rows["at_s"]).tolist() if e in times_s]
+            rows = rows.compress(np.isin(rows["at_s"], own_s))
         return replace(
-            self._with_rows(self.rows.compress(np.isin(self.rows["at_s"], own_s))),
-            inexact_s=frozenset(each for each in self.inexact_s if each in times_s),
-            read_spans={at: n for at, n in self.read_spans.items() if at in times_s},
+            self._with_rows(rows),
+            inexact_s=frozenset(_common(self.inexact_s, times_s)),
+            read_spans={
+                at: self.read_spans[at] for at in _common(self.read_spans, times_s)
+            },
         )
 
     def summed(self, at_s: int, stored_spans: int = 0) -> Self:
@@ -140,10 +145,12 @@ class StatementCounts:
         The result is marked inexact if fewer than `stored_spans` spans were read, or rows had to be
         dropped.
         """
-        rows = sum_by(self.rows, *_NAMES)
         is_inexact = (
             bool(self.inexact_s) or sum(self.read_spans.values()) < stored_spans
         )
+        if not len(self.rows):
+            return type(self)(self.rows, [], frozenset([at_s] if is_inexact else []))
+        rows = sum_by(self.rows, *_NAMES)
         if len(rows) > MAX_ROWS:
             rows, is_inexact = rows.take(np.argsort(-rows["time_us"])[:MAX_ROWS]), True
         rows["at_s"] = at_s
@@ -169,6 +176,8 @@ class StatementCounts:
 
     def _with_rows(self, rows: Array) -> Self:
         """Return a copy with `rows`, without unused names, which may come from deleted spans."""
+        if not len(rows):
+            return replace(self, rows=rows, names=[])
         is_used = np.zeros(len(self.names), bool)
         for name in _NAMES:
             is_used[rows[name]] = True
@@ -177,6 +186,12 @@ class StatementCounts:
             rows[name] = codes[rows[name]]
         names = [self.names[each] for each in np.flatnonzero(is_used).tolist()]
         return replace(self, rows=rows, names=names)
+
+
+def _common(first: Collection[int], second: Collection[int]) -> list[int]:
+    """Return the intersection, in time proportional to the smaller collection."""
+    smaller, larger = sorted((first, second), key=len)
+    return [each for each in smaller if each in larger]
 
 
 def sum_by(rows: Array, *keys: str) -> Array:
