@@ -1,13 +1,12 @@
 """Spans and other telemetry that a test places one by one. Times are seconds from `T0_NS`."""
 
 from collections import defaultdict
-from dataclasses import replace
 
 from kit.stack.incidents import body_of, by_start
 from kit.stack.logs import log_request, text_record
 from kit.stack.metrics import T0_S, metric_request, point
-from kit.stack.spans import T0_NS, batch, of_service, span
-from zerostate.stack.otlp import SpanKind, Status, StatusCode
+from kit.stack.spans import T0_NS, batch, of_service, span_id, trace_id
+from zerostate.stack.otlp import Span, SpanKind, Status, StatusCode
 
 MYSQL = {"db.system": "mysql", "db.statement": "UPDATE stock SET n = 1"}
 JOBS = {"messaging.system": "rq", "messaging.destination.name": "jobs"}
@@ -15,6 +14,8 @@ JOBS = {"messaging.system": "rq", "messaging.destination.name": "jobs"}
 _TRACE_STATES = {1: "", 2: "ot=th:8", 4: "ot=th:c", 8: "ot=th:e"}
 _TRACE_STATES[2**56] = "ot=th:ffffffffffffff"
 _ERROR = 17
+_UNSET = Status()
+_FAILED = int(StatusCode.ERROR)
 
 
 class Recording:
@@ -45,24 +46,21 @@ class Recording:
         service, operation = name.split(" ", 1)
         self._count += 1
         # Multiplied, so that the ids are spread over the buckets of a sample.
-        new = replace(
-            span(self._count * 40_503, self._count, operation, kind=kind),
+        new_trace_id = trace_id(self._count * 40_503)
+        new = Span(
+            trace_id=parent.trace_id if parent else new_trace_id,
+            span_id=span_id(self._count),
+            parent_span_id=parent.span_id if parent else b"",
+            trace_state=parent.trace_state if parent else _TRACE_STATES[weight],
+            name=operation,
+            kind=int(kind),
             start_ns=T0_NS + round(at_s * 10**9),
             end_ns=T0_NS + round((at_s + time_s) * 10**9),
             attributes=tuple(dict(facts).items()),
             events=tuple(events),
             links=tuple(links),
-            trace_state=_TRACE_STATES[weight],
+            status=_UNSET if error is None else Status(code=_FAILED, message=error),
         )
-        if error is not None:
-            new = replace(new, status=Status(code=int(StatusCode.ERROR), message=error))
-        if parent:
-            new = replace(
-                new,
-                trace_id=parent.trace_id,
-                parent_span_id=parent.span_id,
-                trace_state=parent.trace_state,
-            )
         if is_exported:
             origin = service, tuple((self._resource | dict(resource)).items())
             self._groups[origin].append(new)
