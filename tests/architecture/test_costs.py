@@ -32,6 +32,7 @@ def test_own(): exec(BUSY, {{}})
 def test_fixture(busy): pass
 def test_child(): subprocess.run([sys.executable, "-c", BUSY])
 def test_watched(server): costs.watch(server.pid); server.stdout.readline()
+def test_xfailed(): exec(BUSY, {{}}); pytest.xfail()
 def test_failed(): assert False
 """
 
@@ -63,6 +64,7 @@ def test_run_adds_the_cpu_time_of_passed_tests_to_the_record(tmp_path, workers):
         "test_earlier": [True, True],
         "test_own": [True, False],
         "test_fixture": [False, True],
+        "test_xfailed": [True, False],
         "test_child": [True, False],
     }
 

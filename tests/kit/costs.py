@@ -1,6 +1,6 @@
 """pytest plugin that records the CPU time of each test in ``build/test-costs.json``.
 
-A run replaces the entries of the tests that passed, and retains the others. The time includes
+A run replaces the entries of the tests that passed or failed as expected, and retains the others. The time includes
 the subprocesses that have been waited for, and the processes passed to `watch`. It omits the
 workers of task runners, whose fork server all tests share.
 """
@@ -115,7 +115,8 @@ class _Recorder:
         return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if not report.passed or "slow" in report.keywords:
+        has_completed = report.passed or hasattr(report, "wasxfail")
+        if not has_completed or "slow" in report.keywords:
             self._incomplete.add(report.nodeid)
             return
         call_s, fixtures_s, wall_s = self._costs.get(report.nodeid, Cost())
