@@ -32,7 +32,8 @@ class MarkedMinutes:
         ]
         times_s = counts.cells["at_s"][np.array(is_open, bool)[counts.cells["key"]]]
         others = {at_s // 60 for at_s in (*times_s.tolist(), *counts.missing_s)}
-        kept = [pair for pair in self._read_at.items() if pair[0] not in batch]
+        replaced = set(batch)
+        kept = [pair for pair in self._read_at.items() if pair[0] not in replaced]
         kept += ((n, (state.epoch, state.sequence)) for n in batch if n not in others)
         self._read_at = dict(kept[-_MAX_MINUTES:])
 
