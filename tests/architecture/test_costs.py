@@ -82,11 +82,14 @@ _QUICK = {f"test_quick[{number}]": Cost(0.01) for number in range(20)}
         (_QUICK | {"test_one[1]": Cost(1.1)}, ["test_a.py::test_one"]),
         (_QUICK | {"test_one": Cost(wall_s=20)}, ["test_a.py::test_one"]),
         (_QUICK | {"test_one[clickhouse]": Cost(9), "test_kept": Cost(9)}, []),
+        (_QUICK | {"TestMachine::runTest": Cost(1.1)}, ["test_a.py"]),
         (_QUICK | {"test_on": Cost(9)}, []),
     ],
 )
 def test_generated_lines_follow_the_record(tmp_path, costs, lines):
-    (tmp_path / "test_a.py").write_text("test_one test_quick test_kept")
+    (tmp_path / "test_a.py").write_text(
+        "def test_one(): test_quick test_kept TestMachine"
+    )
     record = {f"tests/test_a.py::{name}": cost for name, cost in costs.items()}
 
     text = regenerated(f"{_RULES}test_a.py::test_quick\n", record, tmp_path)

@@ -104,7 +104,7 @@ def with_stack(with_store, tmp_path):
     return lambda scenario: with_store(lambda store: run(store, scenario))
 
 
-# With ClickHouse, it takes 35 s on idle cores.
+# With ClickHouse, it takes 50 s of CPU time, mostly for the analysis of statements.
 @pytest.mark.timeout(600)
 def test_stored_groups_equal_a_scan_after_every_kind_of_change(with_stack):
     spans, calls = Recording(), []

@@ -1,13 +1,13 @@
 """Command that regenerates the end of ``tests/expensive.txt`` from the record of `kit.costs`.
 
 The rules above `MARKER` are retained, and the tests that they match are not listed again.
-A file without recorded tests retains its lines, so the record of a partial run is enough.
+A file without recorded tests retains its lines. Any other is judged by its recorded tests alone.
 """
 
 import re
 from argparse import ArgumentParser
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -47,7 +47,8 @@ def regenerated(text: str, record: Mapping[str, Cost], tests: Path) -> str:
         if line.partition("::")[0] not in by_file
     ]
     for file, costs in by_file.items():
-        lines += _lines_of(file, _existing(costs, tests / file))
+        if (tests / file).exists():
+            lines += _lines_of(file, costs, (tests / file).read_text(encoding="utf-8"))
     lines = [line for line in lines if (tests / line.partition("::")[0]).exists()]
     return rules + MARKER + "".join(f"{line}\n" for line in sorted(lines))
 
@@ -56,9 +57,8 @@ def _function_of(name: str) -> str:
     return name.partition("[")[0]
 
 
-def _existing(costs: Mapping[str, Cost], file: Path) -> dict[str, Cost]:
+def _existing(costs: Mapping[str, Cost], source: str) -> dict[str, Cost]:
     """Omit the tests that have been renamed or deleted since they were recorded."""
-    source = file.read_text(encoding="utf-8") if file.exists() else ""
     identifiers = set(re.findall(r"\w+", source))
     return {
         name: cost
@@ -67,18 +67,21 @@ def _existing(costs: Mapping[str, Cost], file: Path) -> dict[str, Cost]:
     }
 
 
-def _lines_of(file: str, costs: Mapping[str, Cost]) -> Iterator[str]:
+def _lines_of(file: str, recorded: Mapping[str, Cost], source: str) -> list[str]:
+    costs = _existing(recorded, source)
     total_s = sum(cost.call_s + cost.fixtures_s for cost in costs.values())
     if total_s > max(MAX_CPU_S, MAX_MEAN_CPU_S * len(costs)):
-        yield file
-        return
+        return [file]
     # Listing a test for its fixtures would only move their cost to the next test.
     functions = {
         _function_of(name)
         for name, cost in costs.items()
         if cost.call_s > MAX_CPU_S or cost.wall_s > MAX_WALL_S
     }
-    yield from (f"{file}::{function}" for function in functions)
+    # A line can name only a function of the file, which excludes a state machine.
+    if any(f"def {function}(" not in source for function in functions):
+        return [file]
+    return [f"{file}::{function}" for function in functions]
 
 
 def main() -> None:
