@@ -21,7 +21,7 @@ MAX_BYTES: Final = 256 * 10**6
 
 MAX_FIRST_INPUTS: Final = 10_000
 MAX_FIRST_BYTES: Final = 64 * 10**6
-"""Smaller jobs are read at once, so that a generator may use a file that is closed afterwards."""
+"""Jobs up to this size are read at once, so that a generator's file may be closed afterwards."""
 
 _logger: Final = logging.getLogger("zerostate.client")
 
@@ -43,7 +43,7 @@ def first_inputs(inputs: Iterator[Input]) -> tuple[list[Input], bool]:
     for each in inputs:
         first.append(each)
         size_bytes += each.memory_bytes
-        if len(first) >= MAX_FIRST_INPUTS or size_bytes >= MAX_FIRST_BYTES:
+        if len(first) > MAX_FIRST_INPUTS or size_bytes > MAX_FIRST_BYTES:
             return first, False
     return first, True
 

@@ -84,7 +84,7 @@ def node(tmp_path, monkeypatch):
     node = UpperCaseNode()
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(read_ahead, "MAX_INPUTS", AHEAD)
-    monkeypatch.setattr(read_ahead, "MAX_FIRST_INPUTS", 2)
+    monkeypatch.setattr(read_ahead, "MAX_FIRST_INPUTS", 1)
     for module in (map_run, client_module):
         monkeypatch.setattr(module, "connect", lambda _path: node)
     for name in "abc":
@@ -248,8 +248,10 @@ def test_rejected_run_leaves_the_directory_usable(node, inputs, options, error):
     assert len(node.reports) == 1
 
 
-def test_small_generator_is_read_during_the_call(monkeypatch):
-    monkeypatch.setattr(read_ahead, "MAX_FIRST_INPUTS", 20)
+@pytest.mark.parametrize(("max_inputs", "max_bytes"), [(10, 100), (100, 20)])
+def test_small_generator_is_read_during_the_call(monkeypatch, max_inputs, max_bytes):
+    monkeypatch.setattr(read_ahead, "MAX_FIRST_INPUTS", max_inputs)
+    monkeypatch.setattr(read_ahead, "MAX_FIRST_BYTES", max_bytes)
     Path("lines").write_text("x\n" * 10)
     with Client() as client:
         with Path("lines").open("rb") as lines:
@@ -302,3 +304,13 @@ def test_compilation_is_logged(node, monkeypatch, caplog):
         _run([b"x"])
 
     assert caplog.text.count("compiling the module") == 1
+
+
+def test_cancelled_job_keeps_its_known_number_of_inputs(node):
+    with Client() as client:
+        results = client.map(MODULE, list(_inputs(20)), output_dir="out")
+        next(results)
+        results.close()
+
+    [totals] = node.totals
+    assert totals.get("inputs", 20) == 20
