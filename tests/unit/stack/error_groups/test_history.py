@@ -395,3 +395,23 @@ def test_a_round_searches_one_slice_of_a_backlog(with_stack, monkeypatch):
         assert stack.triage.history.backlog
 
     with_stack(scenario)
+
+
+def test_search_of_past_periods_is_followed_by_upkeep(with_stack, monkeypatch):
+    async def scenario(stack):
+        history = stack.triage.history
+        stack.clock.advance(DAY_S)
+        await stack.fail("KeyError")
+        await history.advance()
+        tidy = Mock(wraps=history._tidy)
+        monkeypatch.setattr(history, "_tidy", tidy)
+
+        await stack.fail("KeyError")
+        await history.advance()
+        assert tidy.call_count == 0
+
+        await stack.store.write(batch(of_service("shop", span(9, 1, error=True))))
+        await history.advance()
+        assert tidy.call_count == 1
+
+    with_stack(scenario)

@@ -285,3 +285,17 @@ def test_long_tail_of_a_single_operation_needs_no_investigation():
         assert not (await _body(stack, wait="false", preview="true"))["preview"]
 
     _run(scenario, batch(of_service("shop", *spans)))
+
+
+def test_busy_stack_reads_the_newest_traces_of_a_range_without_a_tally(monkeypatch):
+    monkeypatch.setattr(ranking, "SAMPLED_TRACES", 1)
+    monkeypatch.setattr(data, "MAX_UNSAMPLED_SPANS", 1)
+
+    async def run():
+        async with watched(_requests(range(1, 21)), _requests([21], "carts")) as stack:
+            stack.clock.now_s = 30
+            await _evaluate(stack)
+            assert stack.analyses.data.is_busy()
+            return await _counts(stack, 0, 30, wait="false")
+
+    assert list(asyncio.run(run())) == ["carts"]

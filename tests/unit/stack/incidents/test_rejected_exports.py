@@ -4,6 +4,7 @@ import asyncio
 
 from kit.stack.incidents import causes, watched
 from kit.stack.spans import T0_NS, batch, of_service, span
+from zerostate.stack.derived.records import DamagedError
 from zerostate.stack.otlp import SpanKind
 
 START_S, END_S = 600, 780
@@ -93,3 +94,23 @@ def test_overloads_are_remembered_after_a_restart():
             return stack.analyses.data.sources.rejections_s
 
     assert asyncio.run(run()) == [extended_s, (500.0, 520.0)]
+
+
+def test_overloads_are_copied_to_a_rebuilt_database():
+    async def run():
+        async with watched(batch(of_service("shop", span(1, 1)))) as stack:
+            stack.analyses.data.sources.rejections_s.append((10.5, 20.0))
+            await stack.body(END_S)
+            # The row cannot be salvaged from the damaged file.
+            stack.analyses.data.database.update_records(
+                "rejections", {"10.5": 20.0}, {}
+            )
+            stack.analyses.data.damage = DamagedError("malformed")
+            # The next round would otherwise store it again.
+            stack.analyses.data.sources.rejections_s.clear()
+            await stack.body()
+            stack.restart()
+            await stack.body()
+            return stack.analyses.data.sources.rejections_s
+
+    assert asyncio.run(run()) == [(10.5, 20.0)]

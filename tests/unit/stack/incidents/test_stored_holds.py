@@ -3,7 +3,7 @@
 import asyncio
 
 from kit.stack.incidents import watched
-from kit.stack.spans import batch, of_service, span
+from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.incidents import stored_holds
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.traffic import Traffic
@@ -38,3 +38,15 @@ def _reads(monkeypatch, service_count):
 
 def test_services_that_stop_in_one_minute_share_their_reads(monkeypatch):
     assert _reads(monkeypatch, 6) == _reads(monkeypatch, 2)
+
+
+def test_shared_read_includes_the_minutes_that_a_range_cuts():
+    t0_s = T0_NS // 10**9
+
+    async def run():
+        async with watched(batch(_service(1))) as stack:
+            await stack.body(1_200)
+            past = stored_holds._Past(stack.listing.evaluator._state.summariser)
+            return past._traffic(10, t0_s + 70, t0_s + 130).cells["start_s"] - t0_s
+
+    assert set(range(70, 130, 10)) <= set(asyncio.run(run()).tolist())

@@ -3,8 +3,10 @@
 import asyncio
 from contextlib import aclosing
 
+import pytest
+
 from kit.stack.recording import Recording
-from kit.stack.spans import T0_NS
+from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import DurableStore, MetricsQuery
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
@@ -23,8 +25,8 @@ def test_part_of_a_minute_has_its_spans_and_their_calls_into_other_segments(tmp_
 
     async def run():
         async with aclosing(DurableStore.open(tmp_path)) as store:
-            for batch in (spans.batch(end_s=60), spans.batch(first_s=60)):
-                await store.write(batch)
+            for each in (spans.batch(end_s=60), spans.batch(first_s=60)):
+                await store.write(each)
                 await store._spans.flush()
             return await store.reader.operation_metrics(
                 query
@@ -34,3 +36,34 @@ def test_part_of_a_minute_has_its_spans_and_their_calls_into_other_segments(tmp_
 
     assert row.durations.weight == edge.client_durations.weight == 3
     assert (edge.client, edge.server) == ("web", "mail")
+
+
+@pytest.mark.parametrize(
+    ("kind", "attributes"),
+    [
+        (
+            SpanKind.CONSUMER,
+            {"messaging.system": "kafka", "messaging.destination.name": "orders"},
+        ),
+        (SpanKind.CLIENT, {"db.system": "mysql"}),
+    ],
+    ids=["topic", "database"],
+)
+def test_part_of_a_minute_has_only_its_calls_with_a_peer(tmp_path, kind, attributes):
+    own = {"kind": kind, "attributes": tuple(attributes.items())}
+    spans = [span(n + 1, 1, start_ms=n * 10_000, **own) for n in range(6)]
+    query = MetricsQuery(
+        first_minute=T0_NS // MINUTE_NS,
+        last_minute=T0_NS // MINUTE_NS,
+        starts_ns=range(T0_NS + 20 * 10**9, T0_NS + 50 * 10**9),
+    )
+
+    async def run():
+        async with aclosing(DurableStore.open(tmp_path)) as store:
+            await store.write(batch(of_service("mail", *spans)))
+            await store._spans.flush()
+            return await store.reader.call_metrics(query)
+
+    [edge] = asyncio.run(run())
+
+    assert edge.client_durations.weight == 3
