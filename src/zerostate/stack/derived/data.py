@@ -2,16 +2,18 @@
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final, final
 
 from zerostate.clock import Clock
+from zerostate.errors import StoreError
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.feed import ChangeFeed
 from zerostate.stack.derived.limits import MAX_UNSAMPLED_SPANS, Retention
 from zerostate.stack.derived.presence import Presence
 from zerostate.stack.derived.records import DamagedError
 from zerostate.stack.derived.sources import Sources
+from zerostate.stack.server.overload import MAX_REJECTION_PERIODS
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.units import NS_PER_S
 
@@ -76,6 +78,22 @@ class DerivedData:
         except DamagedError as error:
             self.damage = error
 
+    def sync_rejections(self) -> None:
+        """Store the periods of overload, and prepend those of earlier processes. Blocks."""
+        periods_s = self.sources.rejections_s
+        stored_s = self.database.records("rejections", float)
+        known = {str(first_s) for first_s, _ in periods_s}
+        earlier_s = ((float(key), s) for key, s in stored_s.items() if key not in known)
+        # In place, because the limit on exports may append to the list concurrently.
+        periods_s[:0] = sorted(earlier_s)
+        del periods_s[:-MAX_REJECTION_PERIODS]
+        ends_s = {str(first_s): last_s for first_s, last_s in periods_s.copy()}
+        self.database.update_records("rejections", stored_s, ends_s)
+
     def close(self) -> None:
         self.is_stopping = True
+        if self.sources.rejections_s:
+            # The rounds report a database that fails.
+            with suppress(StoreError):
+                self.sync_rejections()
         self.database.close()

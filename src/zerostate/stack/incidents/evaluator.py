@@ -196,6 +196,7 @@ class Evaluator(Consumer):
             self.data.damage = None
             raise damage
         self.data.problems.now_s = now_s
+        await asyncio.to_thread(self.data.sync_rejections)
         if self._state is None:
             self._state = await self._load(self.data.database)
         state, erasures = self._state, self._erasures

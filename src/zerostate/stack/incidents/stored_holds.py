@@ -76,8 +76,6 @@ class StoredHolds:
         self._database, self._summariser = database, summariser
         self._problems = problems
         self._rejections_s = sources.rejections_s
-        self._stored_rejections_s = database.records("rejections", float)
-        self._restore_rejections()
         self._witnesses = Witnesses(sources, summariser)
         self._records = database.records("holds", HoldRecord)
         self._is_stale = True
@@ -88,19 +86,6 @@ class StoredHolds:
         """Write the state to a new database. Blocks."""
         self._database.update_records("holds", {}, self._records)
         self._database.update_records("witnesses", {}, self.witnessed_s)
-        self._database.update_records("rejections", {}, self._stored_rejections_s)
-
-    def _restore_rejections(self) -> None:
-        """Prepend the overloads of earlier processes, whose figures remain incomplete."""
-        known_s = {first_s for first_s, _ in self._rejections_s}
-        stored_s = ((float(key), s) for key, s in self._stored_rejections_s.items())
-        self._rejections_s[:0] = sorted(e for e in stored_s if e[0] not in known_s)
-
-    def _save_rejections(self) -> None:
-        """Store the end of each overload under its start. Blocks."""
-        ends_s = {str(first_s): last_s for first_s, last_s in list(self._rejections_s)}
-        self._database.update_records("rejections", self._stored_rejections_s, ends_s)
-        self._stored_rejections_s = ends_s
 
     def erase_text(self, eraser: TextEraser) -> None:
         """Rename the stored keys, which change when operation names are erased. Blocks.
@@ -125,8 +110,6 @@ class StoredHolds:
 
         `has_changed` means that summaries have changed since the last call.
         """
-        if self._rejections_s:
-            await asyncio.to_thread(self._save_rejections)
         old = self.current, self.witnessed_s
         silences = [each for each in changes if each.track.effect is Effect.SILENT]
         signs = {}

@@ -34,7 +34,8 @@ _SMALL_RATIO: Final = 0.1
 RECOVERY_S: Final = 60
 """The limit and its warning end this long after the last rejection."""
 
-_MAX_PERIODS: Final = 100
+MAX_REJECTION_PERIODS: Final = 100
+"""The newest overloads, whose time ranges are marked as incomplete."""
 
 _WARNING: Final = (
     "the stack is overloaded and asks senders to retry some exports; they drop spans once "
@@ -134,7 +135,7 @@ class Overload:
         else:
             _log.warning(_WARNING)
             self._periods_s.append((at_s, at_s))
-            del self._periods_s[:-_MAX_PERIODS]
+            del self._periods_s[:-MAX_REJECTION_PERIODS]
         self._rejected_s = self._now_s()
 
     def _is_rejecting(self) -> bool:

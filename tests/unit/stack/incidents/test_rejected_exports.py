@@ -106,11 +106,25 @@ def test_overloads_are_copied_to_a_rebuilt_database():
                 "rejections", {"10.5": 20.0}, {}
             )
             stack.analyses.data.damage = DamagedError("malformed")
-            # The next round would otherwise store it again.
-            stack.analyses.data.sources.rejections_s.clear()
             await stack.body()
+            # Closing would otherwise store it again.
+            stack.analyses.data.sources.rejections_s.clear()
             stack.restart()
             await stack.body()
             return stack.analyses.data.sources.rejections_s
 
     assert asyncio.run(run()) == [(10.5, 20.0)]
+
+
+def test_newest_overloads_are_stored_at_shutdown():
+    periods_s = [(float(at_s), at_s + 0.5) for at_s in range(150)]
+
+    async def run():
+        async with watched(batch(of_service("shop", span(1, 1)))) as stack:
+            for part_s in (periods_s[:75], periods_s[75:]):
+                stack.analyses.data.sources.rejections_s.extend(part_s)
+                stack.restart()
+            await stack.body(END_S)
+            return stack.analyses.data.sources.rejections_s
+
+    assert asyncio.run(run()) == periods_s[-100:]
