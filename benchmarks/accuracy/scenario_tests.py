@@ -46,7 +46,9 @@ class _Runner:
             Evaluator, "__init__", autospec=True, side_effect=Evaluator.__init__
         ) as constructor:
             item.ihook.pytest_runtest_protocol(item=item, nextitem=None)
-        return [int(not self._has_failed)] if constructor.called else []
+        if self._has_failed:
+            return [0]
+        return [1] if constructor.called else []
 
 
 def with_scenarios(use: Callable[[Sequence[Case]], None]) -> None:
