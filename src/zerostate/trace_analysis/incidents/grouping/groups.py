@@ -49,9 +49,9 @@ def groups_of(
     }
     suspects = search(timeline, list(periods), meters)
     groups = attach_consequences(timeline, _by_cause(timeline, suspects, periods))
-    parts = [[e for m in g.with_explained() for e in m.symptoms] for g in groups]
-    for group, own in zip(groups, parts, strict=True):
-        group.hold_rule = hold_rule_of(timeline, own, parts)
+    for group in groups:
+        own = [each for member in group.with_explained() for each in member.symptoms]
+        group.hold_rule = hold_rule_of(timeline, own)
     return sorted(groups, key=lambda group: (group.start_s, group.server))
 
 

@@ -1,4 +1,4 @@
-"""The rules that find slow or failed requests harmless: isolated ones, and processes that warm up."""
+"""The rules that find slow requests harmless: scattered minor delays, and processes that warm up."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -38,14 +38,9 @@ _MIN_FADING_RATIO: Final = 1.5
 """A fault ends abruptly if at all, whereas the delay of a warm-up keeps falling."""
 
 
-def hold_rule_of(
-    timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
-) -> str:
-    """Return ``minor`` or ``warm_up`` if the requests in `own` deserve no incident, or else ''.
-
-    `groups` has the affected requests of all faults, for comparison.
-    """
-    if _are_strays(timeline, own, groups) or _are_bystanders(timeline, own):
+def hold_rule_of(timeline: Timeline, own: Sequence[Symptom]) -> str:
+    """Return ``minor`` or ``warm_up`` if the requests in `own` deserve no incident, or else ''."""
+    if _are_bystanders(timeline, own):
         return "minor"
     return "warm_up" if _is_warm_up(timeline, own) else ""
 
@@ -70,35 +65,6 @@ def _are_bystanders(timeline: Timeline, own: Sequence[Symptom]) -> bool:
     least_lost_s = MIN_LOST_RATIO * max(loss.end_s - loss.start_s, AFTERMATH_S) / 2
     is_slight = loss.delay_s < NOTICEABLE_S and loss.lost_s < least_lost_s
     return is_slight or len(loss.rows) < max(MIN_BASELINE, _MIN_GENERAL_SHARE * served)
-
-
-def _are_few(symptoms: Sequence[Symptom]) -> bool:
-    return sum(len(each.rows) for each in symptoms) < MIN_AFFECTED
-
-
-@rule
-def _are_strays(
-    timeline: Timeline, own: Sequence[Symptom], groups: Sequence[Sequence[Symptom]]
-) -> bool:
-    """Return whether only one or two isolated requests are affected, and they start no larger fault."""
-
-    def is_minor(symptom: Symptom) -> bool:
-        change = symptom.change
-        parts = [(e, group) for group in groups for e in group if e.change is change]
-        if symptom.is_minor and len(parts) == 1:
-            return True
-        # If requests are rare, each one of a slowdown may be a group of its own.
-        scattered = sum(e.rows["weight"].sum() for e, group in parts if _are_few(group))
-        is_brief_slowdown = (
-            change is not None
-            and symptom.effect is Effect.SLOW
-            and not change.is_open
-            and change.progress.last_s <= timeline.end_s
-            and scattered < MIN_AFFECTED
-        )
-        return is_brief_slowdown or any(len(e.rows) >= MIN_AFFECTED for e, _ in parts)
-
-    return _are_few(own) and all(map(is_minor, own))
 
 
 @rule

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import Final
 
 import numpy as np
 
@@ -24,7 +24,6 @@ from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.statistics import (
     median,
     quantile,
-    rate_evidence,
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES, Effect
@@ -35,8 +34,6 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     EXPLAINED_REQUESTS,
     MIN_AFFECTED,
     MIN_BASELINE,
-    MIN_PERIOD_EVIDENCE,
-    MIN_RISK_RATIO,
     MINOR_RATIO,
     ONSET_S,
     QUIET_S,
@@ -49,9 +46,6 @@ MAX_SPARED: Final = 4
 _SIMILAR_RATIO: Final = 2
 _RARER_RATIO: Final = 5
 """A loss of so many times fewer requests starts and ends at an uncertain time."""
-
-_MIN_BUSY_RATIO: Final = 0.8
-"""A route that has no request in flight for much of the time starves nothing."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -329,60 +323,6 @@ def per_request(
     is_affected = np.isin(served["request"], loss.rows["request"])
     impact = served["weight"][is_affected].sum() if is_failure else loss.lost_s
     return float(impact / served["weight"].sum())
-
-
-class Demand(NamedTuple):
-    """The requests of a route that occupies its service, with their share of its time now and before."""
-
-    rows: Array
-    share: float
-    usual_share: float
-
-
-@rule
-def new_demand(
-    timeline: Timeline, service: str, start_s: float, end_s: float
-) -> Demand | None:
-    """Return the route that was called far more often, and took most of a service's time.
-
-    A route that only became slower may be a victim itself.
-    """
-    rows = timeline.served({service}, -np.inf, end_s)
-    rows = rows[~(rows["is_open_ended"] | rows["is_orphan"] | np.isnan(rows["time_s"]))]
-    is_during = rows["start_s"] + rows["request_time_s"] >= start_s
-    during, before = rows[is_during], rows[~is_during]
-    if min(len(during), len(before)) < MIN_BASELINE:
-        return None
-    busy_s, usual_s = (
-        np.bincount(
-            e["series"], e["request_time_s"] * e["weight"], len(timeline.series)
-        )
-        for e in (during, before)
-    )
-    code = int(busy_s.argmax())
-    own = during[during["series"] == code]
-    if len(own) < MIN_AFFECTED or not (busy_s.any() and usual_s.any()):
-        return None
-    # Against the other requests, so that a burst of all traffic singles out no route.
-    counts = len(own), int(np.count_nonzero(before["series"] == code))
-    totals = len(during), len(before)
-    is_more_frequent = (
-        counts[0] * totals[1] >= MIN_RISK_RATIO * counts[1] * totals[0]
-        and rate_evidence(counts, totals) >= MIN_PERIOD_EVIDENCE
-    )
-    share, usual_share = (float(e[code] / e.sum()) for e in (busy_s, usual_s))
-    # Requests that fail before they are routed only seem to be those of another route.
-    is_more_frequent &= "/" in timeline.series[code].operation or bool(
-        own["request_failed"].mean() < CERTAIN_SHARE
-    )
-    is_occupying = (
-        share >= CERTAIN_SHARE
-        and busy_s[code] >= _MIN_BUSY_RATIO * (end_s - start_s)
-        and own["start_s"][0] <= start_s + ONSET_S
-    )
-    return (
-        Demand(own, share, usual_share) if is_more_frequent and is_occupying else None
-    )
 
 
 def is_similar(one: float, other: float) -> bool:

@@ -30,7 +30,7 @@ _MAX_SOURCE_CHARS: Final = 60
 @rule
 def slower_line(case: Case) -> Iterator[Reason]:
     main = case.main
-    if case.suspect.mechanism in (Mechanism.STALLED_CALLER, Mechanism.MORE_LOAD):
+    if case.suspect.mechanism is Mechanism.STALLED_CALLER:
         return  # If everything is slower, the line that always took longest grows most.
     if main.effect is not Effect.SLOW or main.series.signal not in (
         Signal.OWN,

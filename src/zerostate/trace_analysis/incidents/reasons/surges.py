@@ -1,25 +1,39 @@
 """The route or the value, such as a tenant, whose requests account for a rise in load."""
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Query, Reason
-from zerostate.trace_analysis.incidents.impact.losses import MAX_SPARED, new_demand
+from zerostate.trace_analysis.incidents.impact.losses import MAX_SPARED
 from zerostate.trace_analysis.incidents.measure.spans import Array
-from zerostate.trace_analysis.incidents.measure.statistics import evidence
+from zerostate.trace_analysis.incidents.measure.statistics import (
+    evidence,
+    rate_evidence,
+)
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.reasons.attributes import candidates, is_result
 from zerostate.trace_analysis.incidents.reasons.case import Case, of_service, pattern_of
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import fact
-from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    CERTAIN_SHARE,
+    MIN_AFFECTED,
+    MIN_BASELINE,
+    MIN_PERIOD_EVIDENCE,
+    MIN_RISK_RATIO,
+    ONSET_S,
+)
 
 _MIN_EVIDENCE: Final = 12.0
 _MIN_EXPLAINED_SHARE: Final = 0.7
 """The share of the added requests that must have the value."""
 
 _MAX_USUAL_SHARE: Final = 0.3
+
+_MIN_BUSY_RATIO: Final = 0.8
+"""A route that has no request in flight for much of the time does not keep its service busy."""
 
 
 @rule
@@ -69,12 +83,63 @@ def surge(case: Case) -> Iterator[Reason]:
         )
 
 
+class _Demand(NamedTuple):
+    """The requests of a route that occupies its service, with their share of its time now and before."""
+
+    rows: Array
+    share: float
+    usual_share: float
+
+
+def _new_demand(
+    timeline: Timeline, service: str, start_s: float, end_s: float
+) -> _Demand | None:
+    """Return the route that was called far more often, and took most of a service's time.
+
+    A route that only became slower may be a victim itself.
+    """
+    rows = timeline.served({service}, -np.inf, end_s)
+    rows = rows[~(rows["is_open_ended"] | rows["is_orphan"] | np.isnan(rows["time_s"]))]
+    is_during = rows["start_s"] + rows["request_time_s"] >= start_s
+    during, before = rows[is_during], rows[~is_during]
+    if min(len(during), len(before)) < MIN_BASELINE:
+        return None
+    busy_s, usual_s = (
+        np.bincount(
+            e["series"], e["request_time_s"] * e["weight"], len(timeline.series)
+        )
+        for e in (during, before)
+    )
+    code = int(busy_s.argmax())
+    own = during[during["series"] == code]
+    if len(own) < MIN_AFFECTED or not (busy_s.any() and usual_s.any()):
+        return None
+    # Against the other requests, so that a burst of all traffic singles out no route.
+    counts = len(own), int(np.count_nonzero(before["series"] == code))
+    totals = len(during), len(before)
+    is_more_frequent = (
+        counts[0] * totals[1] >= MIN_RISK_RATIO * counts[1] * totals[0]
+        and rate_evidence(counts, totals) >= MIN_PERIOD_EVIDENCE
+    )
+    share, usual_share = (float(e[code] / e.sum()) for e in (busy_s, usual_s))
+    # Requests that fail before they are routed only seem to be those of another route.
+    is_more_frequent &= "/" in timeline.series[code].operation or bool(
+        own["request_failed"].mean() < CERTAIN_SHARE
+    )
+    is_occupying = (
+        share >= CERTAIN_SHARE
+        and busy_s[code] >= _MIN_BUSY_RATIO * (end_s - start_s)
+        and own["start_s"][0] <= start_s + ONSET_S
+    )
+    return (
+        _Demand(own, share, usual_share) if is_more_frequent and is_occupying else None
+    )
+
+
 @rule
 def expensive_route(case: Case) -> Iterator[Reason]:
     timeline, service = case.timeline, case.service
-    demand = case.suspect.demand or new_demand(
-        timeline, service, *case.periods.during_s
-    )
+    demand = _new_demand(timeline, service, *case.periods.during_s)
     if not demand:
         return
     rows = demand.rows

@@ -1,19 +1,12 @@
-"""Tests of slowdowns that are no incident: warm-ups and stray requests."""
+"""Tests of slowdowns that are no incident: warm-ups and scattered minor delays."""
 
 import math
-from types import SimpleNamespace
 
-import numpy as np
 import pytest
 
 from kit.stack.incidents import causes
 from kit.stack.recording import Recording, http
 from zerostate.stack.otlp import SpanKind
-from zerostate.trace_analysis.incidents.detector.records import Change, Progress, Status
-from zerostate.trace_analysis.incidents.grouping.harmless import hold_rule_of
-from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
-from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
-from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 
 _BIRTHS_S = (100, 145, 190)
 
@@ -147,28 +140,3 @@ def test_calls_that_wait_for_a_new_callee_are_part_of_its_warm_up():
         spans.add("api GET", at_s + wait_s, parent=call, resource=resource)
 
     assert spans.incidents(300) == []
-
-
-@pytest.mark.parametrize(
-    ("status", "weight", "expected"),
-    [
-        (Status.RECOVERED, 1, True),
-        (Status.ONGOING, 1, False),
-        (Status.RECOVERED, 8, False),
-    ],
-    ids=["ended", "ongoing", "sampled"],
-)
-def test_one_slow_request_is_a_stray_once_its_change_ends(status, weight, expected):
-    series = Series("", "web", "GET", Signal.OWN, "web", "web")
-    change = Change(
-        track=Track(series, Effect.SLOW),
-        step_s=10,
-        start_s=0,
-        alarm_s=10,
-        checkpoints=(Progress(100, 50, 50, 100, status=status),),
-        usual_gap_s=1,
-    )
-    rows = np.array([(weight, 5)], [("weight", "f4"), ("time_s", "f8")])
-    own = [Symptom(0, series, Effect.SLOW, rows, rows[:0], change)]
-
-    assert bool(hold_rule_of(SimpleNamespace(end_s=100), own, [own])) is expected
