@@ -151,7 +151,10 @@ class Summariser:
         self._revised = intact
 
     def _prune_coarse(self, changes: Mapping[int, FeedEntry]) -> None:
-        """Prune coarsened minutes as soon as their spans expire, since their detail cannot be rebuilt."""
+        """Mark downsampled minutes as soon as their spans expire.
+
+        Only their summaries of 10 minutes remain, and finer ones cannot be rebuilt without the spans.
+        """
         expired = [
             number
             for number, each in changes.items()

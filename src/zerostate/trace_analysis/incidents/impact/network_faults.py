@@ -191,7 +191,7 @@ def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
 
 @rule
 def _is_under_load(timeline: Timeline, symptom: Symptom) -> bool:
-    """Return whether clearly more tasks ran while calls were slow than before."""
+    """Return whether the peers ran tasks at a clearly higher rate during a slowdown than before it."""
     start_s, last_s = symptom.start_s, symptom.last_s
     periods_s = (start_s, last_s), (start_s - BASELINE_S, start_s)
     now, before = (

@@ -90,7 +90,7 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
 
 
 def _minor(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
-    """Hold a minor slowdown until it has lasted well beyond those that ended by themselves."""
+    """Delay the notification of a minor slowdown until it has lasted much longer than earlier ones."""
     usual_s = [
         _longest_s(each)
         for each in earlier

@@ -156,7 +156,10 @@ def _templates(spans: Sequence[SpanDetail]) -> Iterator[str]:
 
 
 def nearest_exception(spans: Sequence[SpanDetail], key: int) -> list[str] | None:
-    """Return the last exception of a span, or of its nearest failed relative in its process."""
+    """Return the exception that best explains the failure of a span, from the spans of its process.
+
+    Its failed descendants are searched first, from the deepest, then the span, and then its ancestors.
+    """
     by_key = {each.key: each for each in spans}
     if (origin := by_key.get(key)) is None:
         return None
