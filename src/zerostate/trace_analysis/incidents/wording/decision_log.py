@@ -5,6 +5,7 @@ reaches the stack's log.
 """
 
 import logging
+import zlib
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime, timedelta
 from functools import singledispatch
@@ -26,7 +27,7 @@ from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident, Severity
 from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
-from zerostate.trace_analysis.incidents.measure.charges import Series
+from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.tracks import Track
@@ -121,10 +122,14 @@ def _with_figures(identity: str, **figures: object) -> _Description:
 
 
 def _name(series: Series) -> str:
+    operation = series.operation
+    if series.signal is Signal.LOG:
+        # The operation of such a series is the logged message.
+        operation = f"message {zlib.crc32(operation.encode(errors='replace')):08x}"
     parts = (
         series.environment,
         series.service,
-        series.operation,
+        operation,
         series.signal,
         series.subsystem,
     )

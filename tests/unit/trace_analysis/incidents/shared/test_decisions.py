@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from kit.stack.incidents import body_of
-from kit.stack.recording import Recording
+from kit.stack.recording import Recording, records
 from zerostate.trace_analysis.incidents.holds import rules as holds
 from zerostate.trace_analysis.incidents.reasons.sources import SOURCES
 from zerostate.trace_analysis.incidents.shared.decisions import LOGGER, RULES, rule
@@ -71,6 +71,19 @@ def test_logging_changes_no_result_and_quotes_no_message(caplog):
     assert "ann@example.com" in str(expected)
     assert "rule search.cover.choose decides: [mysql] <- loss: web" in caplog.text
     assert "ann@example.com" not in caplog.text
+
+
+def test_log_does_not_quote_the_message_of_logged_errors(caplog):
+    spans = Recording()
+    spans.serve("web GET /", range(900))
+    logs = [records("cannot notify Ann Lee", range(600, 800))]
+
+    with caplog.at_level(logging.DEBUG, LOGGER.name):
+        body = body_of(spans.batch(), now_s=900, logs=logs)
+
+    assert "Ann Lee" in str(body["incidents"])
+    assert "logging_errors" in caplog.text
+    assert "Ann Lee" not in caplog.text
 
 
 def test_every_hold_and_source_of_evidence_is_a_declared_rule():
