@@ -17,6 +17,7 @@ _PATHS = (
     "stack/incidents",
     "stack/alerts/test_held_notifications.py",
     "stack/alerts/test_transitions.py",
+    "../property/test_incident_invariants.py::test_fault_is_reported_despite_another",
 )
 _LOG_TESTS = "trace_analysis/incidents/shared/test_decisions.py"
 """These expect particular rules to decide, which does not show that users need them."""
