@@ -9,8 +9,8 @@ from kit.node.fault_peers import TRAPS, use_virtual_time
 from kit.node.fault_schedules import INPUTS, JOB_STEPS, Fault, FaultWorld, schedule
 from kit.node.job_accounts import assert_accounts_agree, stack_with
 from zerostate.cli.query import QueryClient
-from zerostate.cli.trace.verification import prepare_verification
 from zerostate.stack.api.native.task_network import task_spans, tasks
+from zerostate.verification.fetching import prepare_verification
 
 SCHEDULES = 200
 

@@ -16,7 +16,7 @@ from kit.stack.client import AppClient
 from kit.stack.temp_store import temporary_store
 from zerostate.cli.trace.verification import (
     VerifiedTrace,
-    prepare_verification,
+    chain_lookup,
 )
 from zerostate.evidence.channel import (
     ChannelTerms,
@@ -45,6 +45,7 @@ from zerostate.stack.otlp import (
     decode_protobuf,
     encode_protobuf,
 )
+from zerostate.verification.fetching import prepare_verification
 
 CARRIERS = {
     attr.EVENT_RECEIPT_ISSUED: attr.RECEIPT_ENVELOPE,
@@ -204,7 +205,9 @@ class TaskRecording:
 
         async def read():
             async with stack_client(batch) as client:
-                return await prepare_verification(client, self.trace_id, chain)
+                return await prepare_verification(
+                    client, self.trace_id, chain_lookup(chain)
+                )
 
         return VerifiedTrace(asyncio.run(read())(), chain)
 

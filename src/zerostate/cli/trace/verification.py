@@ -1,10 +1,10 @@
 """``zerostate trace verify``: compare span attributes with signed and on-chain evidence."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import partial
-from typing import Final, cast
+from typing import Final
 
 from zerostate.cli.failures import (
     EXIT_CONFLICTING,
@@ -16,32 +16,21 @@ from zerostate.cli.failures import (
     one_line,
 )
 from zerostate.cli.query import (
-    QueryClient,
     open_query,
     trace_prefix,
 )
 from zerostate.errors import (
     ChainUnreachableError,
     InvalidQueryError,
-    QueryError,
-    TraceNotFoundError,
 )
 from zerostate.evidence.channel import ChannelStateEvidence
 from zerostate.ids import ChannelId
-from zerostate.semconv import spans
-from zerostate.verification.related_traces import (
-    StoredTaskTraces,
-    TaskTally,
-    verify_task_traces,
-)
+from zerostate.verification.fetching import prepare_verification
+from zerostate.verification.related_traces import ChainLookup
 from zerostate.verification.reruns import RERUN_TEXT
 from zerostate.verification.rows import Row
 from zerostate.verification.settlement import OnChainState, Settlement
-from zerostate.verification.traces import Trace, parse_trace
 from zerostate.verification.verdict import TraceVerdict, Verdict
-
-MAX_SETTLEMENTS: Final = 8
-"""Maximum number of settlement traces to read. Payer and payee record one each."""
 
 MAX_VALUE_CHARS: Final = 24
 """Maximum width of a table value. Mismatched values are also listed in full below the table."""
@@ -138,56 +127,14 @@ def verify_trace(trace_id: str, *, url: str, chain: str | None = None) -> Verifi
 
     async def read() -> Callable[[], TraceVerdict]:
         async with open_query(url) as query:
-            return await prepare_verification(query, prefix, chain)
+            return await prepare_verification(query, prefix, chain_lookup(chain))
 
     return VerifiedTrace(asyncio.run(read())(), chain)
 
 
-async def prepare_verification(
-    query: QueryClient, trace_id: str, chain: str | None
-) -> Callable[[], TraceVerdict]:
-    """Fetch a trace and its settlements; a large one is verified page by page.
-
-    Returns:
-        The last step, which may query the chain and must therefore run outside asyncio.
-    """
-    lookup = None if chain is None else partial(_with_chain_state, chain)
-    if tally := await _verify_pages(query, trace_id):
-        settlements = tuple([found async for found in _settlements(query, trace_id)])
-        return partial(tally.verdict, settlements, lookup)
-    trace = await query.trace(trace_id)
-    settlements = tuple([found async for found in _settlements(query, trace.trace_id)])
-    return partial(verify_task_traces, StoredTaskTraces(trace, settlements), lookup)
-
-
-async def _settlements(query: QueryClient, trace_id: str) -> AsyncIterator[Trace]:
-    count = 0
-    for linked in await query.linked_traces(trace_id):
-        if linked.root == spans.PAYMENT_CHANNEL_SETTLE.name and count < MAX_SETTLEMENTS:
-            try:
-                yield await query.trace(linked.trace_id)
-                count += 1
-            except TraceNotFoundError:
-                # Retention may have deleted it since the links were fetched.
-                continue
-
-
-async def _verify_pages(query: QueryClient, trace_id: str) -> TaskTally | None:
-    """Verify the tasks of a trace that has several pages; otherwise return None."""
-    path, tally = f"/api/zs/tasks/{trace_id}/spans", TaskTally()
-    try:
-        document = await query.request(path, {"pageToken": "0"})
-    except (InvalidQueryError, QueryError, TraceNotFoundError):
-        return None  # the backend may lack the route
-    token = document.get("nextPageToken") if isinstance(document, dict) else None
-    if not token:
-        return None
-    while True:
-        tally.add_page(parse_trace(document, trace_id))
-        if not token:
-            return None if tally.is_empty else tally
-        document = await query.request(path, {"pageToken": token})
-        token = cast("dict[str, str]", document).get("nextPageToken")
+def chain_lookup(url: str | None) -> ChainLookup | None:
+    """Return the lookup for ``--chain``, whose errors name that option."""
+    return None if url is None else partial(_with_chain_state, url)
 
 
 def _with_chain_state(
