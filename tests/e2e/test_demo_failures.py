@@ -14,6 +14,7 @@ import wasmtime
 
 from e2e.demo_of_stubs import FAKES
 from e2e.demo_process import TASKS, span_named
+from zerostate._base.failures import failure_of
 from zerostate.cli.demo.fork_server import run_fork_server
 from zerostate.cli.demo.inputs import prepare_task
 from zerostate.cli.demo.network import connect_all, fork_servers, start_network
@@ -28,7 +29,7 @@ from zerostate.cli.demo.plan import (
 from zerostate.cli.demo.processes import Supervisor
 from zerostate.cli.demo.run_dir import run_directory
 from zerostate.cli.demo.scenario import Scenario
-from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_TASK, exit_code_of, failure_of
+from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_TASK, exit_code_of
 from zerostate.cli.report import Report
 from zerostate.errors import ZeroStateError
 

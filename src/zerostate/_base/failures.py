@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from zerostate.errors import ProcessError
+from zerostate.errors import ProcessError, ZeroStateError
 
 _HINTS: Final = {
     "input_file": "check the file's path, permissions and size",
@@ -95,3 +95,9 @@ class ReportedError(ProcessError):
     def __init__(self, code: str, message: str, hint: object = None) -> None:
         super().__init__(message)
         self.reported = Failure(code, message, hint if isinstance(hint, str) else None)
+
+
+def failure_of(error: ZeroStateError) -> Failure:
+    if isinstance(error, ReportedError):
+        return error.reported
+    return Failure(error.code, str(error) or type(error).__name__, error.hint)

@@ -3,9 +3,8 @@
 from typing import Final
 
 from zerostate._base.control_characters import escape
-from zerostate._base.failures import Failure, ReportedError
+from zerostate._base.failures import Failure
 from zerostate.cli.extras import MISSING_PACKAGE
-from zerostate.errors import ZeroStateError
 
 EXIT_OK: Final = 0
 
@@ -79,12 +78,6 @@ def exit_code_of(failure: Failure) -> int:
 def failure_lines(failure: Failure) -> list[str]:
     lines = [f"error: {one_line(failure.message)}"]
     return [*lines, f"hint: {one_line(failure.hint)}"] if failure.hint else lines
-
-
-def failure_of(error: ZeroStateError) -> Failure:
-    if isinstance(error, ReportedError):
-        return error.reported
-    return Failure(error.code, str(error) or type(error).__name__, error.hint)
 
 
 _MAX_LINE_CHARS: Final = 1000

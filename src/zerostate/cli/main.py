@@ -12,7 +12,7 @@ from typing import Annotated
 import typer
 
 from zerostate import __version__
-from zerostate._base.failures import Failure
+from zerostate._base.failures import Failure, failure_of
 from zerostate.cli.diff.command import diff
 from zerostate.cli.extras import (
     MISSING_PACKAGE,
@@ -26,7 +26,6 @@ from zerostate.cli.failures import (
     EXIT_TERMINATED,
     exit_code_of,
     failure_lines,
-    failure_of,
     one_line,
 )
 from zerostate.cli.help import MainGroup

@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Final, TextIO
 
 from zerostate._base.control_characters import escape, escape_default_logs
+from zerostate._base.failures import failure_of
 from zerostate._base.platform.terminal import enable_colours
-from zerostate.cli.failures import EXIT_OK, failure_of
+from zerostate.cli.failures import EXIT_OK
 from zerostate.errors import OutputError, ZeroStateError
 
 _RED: Final = "\x1b[31m"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zerostate._base.failures import Failure, ReportedError
+from zerostate._base.failures import Failure, ReportedError, failure_of
 from zerostate.cli.failures import (
     EXIT_CODES,
     EXIT_ENVIRONMENT,
@@ -10,7 +10,6 @@ from zerostate.cli.failures import (
     EXIT_TASK,
     exit_code_of,
     failure_lines,
-    failure_of,
     one_line,
 )
 from zerostate.errors import (

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, final
 
-from zerostate._base.failures import Failure
+from zerostate._base.failures import Failure, failure_of
 from zerostate.cli.demo.fork_server import ForkServer
 from zerostate.cli.demo.incident import show_incident
 from zerostate.cli.demo.inputs import prepare_task
@@ -28,12 +28,7 @@ from zerostate.cli.demo.plan import MAX_PEERS, MIN_PEERS, NetworkPlan, Programs
 from zerostate.cli.demo.processes import Supervisor, all_or_first_error
 from zerostate.cli.demo.run_dir import run_directory
 from zerostate.cli.demo.scenario import Scenario
-from zerostate.cli.failures import (
-    EXIT_ENVIRONMENT,
-    EXIT_OK,
-    exit_code_of,
-    failure_of,
-)
+from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_OK, exit_code_of
 from zerostate.cli.output import print_json, print_lines
 from zerostate.cli.progress import Progress
 from zerostate.cli.report import Report, view_instructions

@@ -11,7 +11,7 @@ from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 
-from zerostate._base.failures import Failure
+from zerostate._base.failures import Failure, failure_of
 from zerostate._base.working_tree import working_tree
 from zerostate.cli.diff import rendering
 from zerostate.cli.extras import MISSING_PACKAGE, missing_package
@@ -21,7 +21,6 @@ from zerostate.cli.failures import (
     EXIT_TASK,
     exit_code_of,
     failure_lines,
-    failure_of,
 )
 from zerostate.cli.output import (
     prepare_output,

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zerostate.cli.failures import EXIT_OK, failure_of, one_line
+from zerostate._base.failures import failure_of
+from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.node.client import call_node, show_from_node
 from zerostate.cli.output import (
     Response,

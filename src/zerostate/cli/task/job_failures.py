@@ -1,10 +1,11 @@
 """The failed inputs of ``task map`` by cause, and its suspect outputs by executor."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple, final
+from typing import Final, final
 
 from zerostate._base.failures import Failure
 from zerostate.cli.failures import one_line
+from zerostate.jobs.file_job import FailedInput
 from zerostate.jobs.scripts import import_hint
 from zerostate.trace_analysis.error_groups.program_errors import (
     error_line,
@@ -20,14 +21,6 @@ MAX_LABELS: Final = 3
 """Number of inputs that are named for each cause."""
 
 MAX_STDERR_LINES: Final = 12
-
-
-class FailedInput(NamedTuple):
-    label: str
-    task_id: str | None
-    failure: Failure
-    stderr: str
-    """The last lines of the program's standard error."""
 
 
 @final

@@ -8,7 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from zerostate.cli.failures import EXIT_OK, failure_of
+from zerostate._base.failures import failure_of
+from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.output import (
     escape_bytes,
     json_errors,

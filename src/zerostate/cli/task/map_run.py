@@ -3,7 +3,6 @@
 import asyncio
 import sys
 import time
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -15,7 +14,6 @@ from zerostate.cli.failures import (
     EXIT_TASK,
     exit_code_of,
     failure_lines,
-    failure_of,
     one_line,
 )
 from zerostate.cli.output import (
@@ -28,13 +26,13 @@ from zerostate.cli.output import (
 from zerostate.cli.responses import parse_optional
 from zerostate.cli.task.job_failures import (
     FIRST_INPUTS,
-    FailedInput,
     JobFailures,
     suspect_output_lines,
 )
 from zerostate.cli.task.termination import run_until_stopped
-from zerostate.errors import InputFileError, PriceError, ZeroStateError
+from zerostate.errors import ZeroStateError
 from zerostate.jobs.control import ControlClient
+from zerostate.jobs.file_job import FailedInput, FileJob
 from zerostate.jobs.job_directory import (
     JobDirectory,
     fingerprint_of_outputs,
@@ -49,9 +47,6 @@ from zerostate.jobs.resumption import ResumableJob, confirm_payments
 from zerostate.jobs.runner import JobRunner, connect
 from zerostate.jobs.span import JobSpan
 from zerostate.telemetry.environment import carrier_from_environment
-
-MAX_ACTIVE: Final = 96
-"""Maximum number of inputs in progress. A node assigns at most 64 tasks concurrently."""
 
 REFRESH_S: Final = 0.25
 """Refresh interval of the progress bar."""
@@ -108,26 +103,26 @@ def run_map(
             )
             if redo_suspect:
                 job.resumable.redone_labels = directory.suspect_outputs()
-            job.error = run_until_stopped(job.run(inputs)) or job.error
+            error = run_until_stopped(job.run(inputs)) or job.files.error
             asyncio.run(confirm_payments(client, directory))
-    summary = job.summary(len(inputs))
     if as_json:
-        print_json(summary)
+        stopped = {} if error is None else {"error": error.as_json()}
+        print_json(job.summary(len(inputs)) | stopped)
     else:
         names = _peer_names(client)
         elapsed_s = time.monotonic() - started_s
         print_text(job.lines(len(inputs), output_dir, names, elapsed_s))
     if runner.warning:
         print_notes([one_line(f"warning: {runner.warning}")])
-    if job.error is not None:
-        print_notes(failure_lines(job.error))
+    if error is not None:
+        print_notes(failure_lines(error))
     if job.completed == len(inputs):
         return EXIT_OK
     remedy = "fix the cause, then run the command again"
-    if job.error is not None and job.error.code in {"interrupted", "terminated"}:
+    if error is not None and error.code in {"interrupted", "terminated"}:
         remedy = "run the same command again"
     print_notes([f"note: {remedy} to process the remaining inputs"])
-    return EXIT_TASK if job.error is None else exit_code_of(job.error)
+    return EXIT_TASK if error is None else exit_code_of(error)
 
 
 def _peer_names(client: ControlClient) -> Response:
@@ -138,12 +133,15 @@ def _peer_names(client: ControlClient) -> Response:
     return {}
 
 
+def _warn_of_change(label: str) -> None:
+    print_notes([f"warning: {label} changed while it was being processed"])
+
+
 @final
 class _Job:
-    """One run of a job.
+    """The progress and the summary of one run of a job.
 
     Attributes:
-        error: The failure that stopped the run early.
         first_labels: The inputs that stop a job without outputs if they all fail alike.
     """
 
@@ -161,89 +159,37 @@ class _Job:
         ids = {"job_id": directory.job_id, "trace_headers": parent}
         self._span: Final = JobSpan(client, {**span_params, **ids}, self._on_start)
         self.resumable: Final = ResumableJob(runner, program, directory, self._span)
-        self._active: Final[set[asyncio.Task[None]]] = set()
+        self.files: Final = FileJob(
+            runner,
+            self.resumable,
+            self._span,
+            on_failure=self._on_failure,
+            on_change=_warn_of_change,
+        )
         self._failures: Final = JobFailures()
-        self._executors: Final = Counter[str]()
         self._trace: Response = {}
-        self._resumed = 0
         self._is_recorded = True
         self.first_labels: Sequence[str] = ()
-        self.error: Failure | None = None
 
     @property
     def completed(self) -> int:
         return self._span.completed
 
     async def run(self, inputs: Mapping[str, Path]) -> None:
-        slots = asyncio.Semaphore(MAX_ACTIVE)
         reporter = asyncio.create_task(self._report_progress(len(inputs)))
         try:
-            # Tasks that may still be running reserve their share of the budget first.
-            inputs = {**await self._settle_earlier_runs(inputs), **inputs}
-            async with asyncio.TaskGroup() as group:
-                for label, path in inputs.items():
-                    await slots.acquire()
-                    if self.error is not None:
-                        break
-                    task = group.create_task(self._process(label, path))
-                    self._active.add(task)
-                    task.add_done_callback(self._active.discard)
-                    task.add_done_callback(lambda _: slots.release())
+            await self.files.run(inputs)
         finally:
             reporter.cancel()
-            error_code = self.error.code if self.error else ""
-            suspects = self._directory.suspect_outputs().values()
-            await self._span.end(self._runner.cost, error_code, suspects)
 
-    async def _settle_earlier_runs(self, inputs: Mapping[str, Path]) -> dict[str, Path]:
-        try:
-            return await self.resumable.settle_earlier_runs(inputs)
-        except ZeroStateError as exc:
-            self._stop(failure_of(exc))
-            return {}
-
-    async def _process(self, label: str, path: Path) -> None:
-        try:
-            processed = await self.resumable.process(label, path)
-        except InputFileError as exc:
-            self._fail(FailedInput(label, None, failure_of(exc), ""))
-        except PriceError as exc:
-            self.error = self.error or failure_of(exc)
-        except ZeroStateError as exc:
-            self._stop(failure_of(exc))
-        else:
-            if processed is None:
-                self._resumed += 1
-                self._span.count_completion()
-                return
-            attempt = processed.attempt
-            if processed.has_changed:
-                print_notes([f"warning: {label} changed while it was being processed"])
-            if attempt.failure is None:
-                self._span.count_completion()
-                self._executors[str(attempt.task.get("executor"))] += 1
-            elif processed.is_hopeless or self.error is not None:
-                self._stop(attempt.failure)
-            else:
-                task_id = attempt.task_id if attempt.report else None
-                stderr = str(attempt.task.get("stderr_preview") or "")
-                self._fail(FailedInput(label, task_id, attempt.failure, stderr))
-
-    def _fail(self, failed: FailedInput) -> None:
+    def _on_failure(self, failed: FailedInput) -> None:
         print_notes(self._failures.add(failed))
-        self._span.count_failure()
         if self.completed or not self.first_labels:
             return
         if common := self._failures.common_failure(self.first_labels):
             message = f"stopped, because the first {FIRST_INPUTS} inputs failed alike"
             hint = "fix the cause, or add --keep-going to process the other inputs"
-            self._stop(Failure(common.code, message, hint))
-
-    def _stop(self, failure: Failure) -> None:
-        if self.error is None:
-            self.error = failure
-            for task in self._active - {asyncio.current_task()}:
-                task.cancel()
+            self.files.stop(Failure(common.code, message, hint))
 
     def _on_start(self, started: Response) -> None:
         self._directory.record_trace(object_field(started, "trace_headers"))
@@ -282,17 +228,16 @@ class _Job:
             **self._trace,
             "inputs": total,
             "completed": self.completed,
-            "completed_earlier": self._resumed,
+            "completed_earlier": self.files.resumed,
             "failed": self._failures.as_json(),
             "retries": self._runner.retried,
             "cost": self._runner.cost,
             "unpaid": sum(self._directory.unpaid.values()),
-            "executors": dict(self._executors),
+            "executors": dict(self.files.executors),
             "spot_checks": dict(self._runner.spot_checks),
             "spot_check_cost": self._runner.check_cost,
             "mismatches": dict(self._runner.mismatches),
             "suspect_outputs": list(self._directory.suspect_outputs()),
-            **({} if self.error is None else {"error": self.error.as_json()}),
         }
 
     def lines(
@@ -304,7 +249,7 @@ class _Job:
 
         yield from self._failures.lines()
         counts = {
-            "from earlier runs": self._resumed,
+            "from earlier runs": self.files.resumed,
             "failed": self._span.failed,
             "retried": self._runner.retried,
         }
@@ -315,7 +260,7 @@ class _Job:
             f"{f' ({notes})' if notes else ''};"
             f" {elapsed_s:.1f} s, {total_cost}"
         )
-        for executor, tasks in self._executors.most_common():
+        for executor, tasks in self.files.executors.most_common():
             yield f"{tasks:>6}  {named(executor)}"
         if checks := self._runner.spot_checks:
             verdicts = ", ".join(f"{n} {name}" for name, n in checks.most_common())

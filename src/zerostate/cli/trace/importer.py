@@ -21,15 +21,9 @@ from urllib.parse import urlsplit
 
 import httpx
 
-from zerostate._base.failures import Failure
+from zerostate._base.failures import Failure, failure_of
 from zerostate._base.platform.terminal import quote
-from zerostate.cli.failures import (
-    EXIT_OK,
-    exit_code_of,
-    failure_lines,
-    failure_of,
-    one_line,
-)
+from zerostate.cli.failures import EXIT_OK, exit_code_of, failure_lines, one_line
 from zerostate.cli.options import DEFAULT_OTLP_URL
 from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.progress import Progress

@@ -1,0 +1,124 @@
+"""The scheduling of a job whose input files are known at its start."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple, final
+
+from zerostate._base.failures import Failure, failure_of
+from zerostate.errors import InputFileError, PriceError, ZeroStateError
+from zerostate.jobs.resumption import ResumableJob
+from zerostate.jobs.runner import JobRunner
+from zerostate.jobs.span import JobSpan
+
+MAX_ACTIVE: Final = 96
+"""Maximum number of inputs in progress. A node assigns at most 64 tasks concurrently."""
+
+
+class FailedInput(NamedTuple):
+    label: str
+    task_id: str | None
+    failure: Failure
+    stderr: str
+    """The last lines of the program's standard error."""
+
+
+@final
+class FileJob:
+    """One run of a job, which stops at a failure that would affect all its inputs.
+
+    Args:
+        on_failure: Called for each input that has failed for a reason of its own.
+        on_change: Called with the label of an input that was modified while it ran.
+
+    Attributes:
+        error: The failure that stopped the run early.
+        resumed: The number of inputs whose outputs are from earlier runs.
+        executors: The number of outputs that each executor has produced in this run.
+    """
+
+    def __init__(
+        self,
+        runner: JobRunner,
+        resumable: ResumableJob,
+        span: JobSpan,
+        *,
+        on_failure: Callable[[FailedInput], None],
+        on_change: Callable[[str], None],
+    ) -> None:
+        self._runner: Final = runner
+        self._resumable: Final = resumable
+        self._span: Final = span
+        self._on_failure: Final = on_failure
+        self._on_change: Final = on_change
+        self._active: Final[set[asyncio.Task[None]]] = set()
+        self.error: Failure | None = None
+        self.resumed = 0
+        self.executors: Final = Counter[str]()
+
+    async def run(self, inputs: Mapping[str, Path]) -> None:
+        """Process the inputs in their order, and end the span even if this is cancelled."""
+        slots = asyncio.Semaphore(MAX_ACTIVE)
+        try:
+            # Tasks that may still be running reserve their share of the budget first.
+            inputs = {**await self._settle_earlier_runs(inputs), **inputs}
+            async with asyncio.TaskGroup() as group:
+                for label, path in inputs.items():
+                    await slots.acquire()
+                    if self.error is not None:
+                        break
+                    task = group.create_task(self._process(label, path))
+                    self._active.add(task)
+                    task.add_done_callback(self._active.discard)
+                    task.add_done_callback(lambda _: slots.release())
+        finally:
+            error_code = self.error.code if self.error else ""
+            suspects = self._resumable.directory.suspect_outputs().values()
+            await self._span.end(self._runner.cost, error_code, suspects)
+
+    def stop(self, failure: Failure) -> None:
+        """Cancel the inputs in progress, unless the run has already stopped."""
+        if self.error is None:
+            self.error = failure
+            for task in self._active - {asyncio.current_task()}:
+                task.cancel()
+
+    async def _settle_earlier_runs(self, inputs: Mapping[str, Path]) -> dict[str, Path]:
+        try:
+            return await self._resumable.settle_earlier_runs(inputs)
+        except ZeroStateError as exc:
+            self.stop(failure_of(exc))
+            return {}
+
+    async def _process(self, label: str, path: Path) -> None:
+        try:
+            processed = await self._resumable.process(label, path)
+        except InputFileError as exc:
+            self._fail(FailedInput(label, None, failure_of(exc), ""))
+        except PriceError as exc:
+            # The inputs in progress have reserved their prices, and may finish.
+            self.error = self.error or failure_of(exc)
+        except ZeroStateError as exc:
+            self.stop(failure_of(exc))
+        else:
+            if processed is None:
+                self.resumed += 1
+                self._span.count_completion()
+                return
+            attempt = processed.attempt
+            if processed.has_changed:
+                self._on_change(label)
+            if attempt.failure is None:
+                self._span.count_completion()
+                self.executors[str(attempt.task.get("executor"))] += 1
+            elif processed.is_hopeless or self.error is not None:
+                self.stop(attempt.failure)
+            else:
+                task_id = attempt.task_id if attempt.report else None
+                stderr = str(attempt.task.get("stderr_preview") or "")
+                self._fail(FailedInput(label, task_id, attempt.failure, stderr))
+
+    def _fail(self, failed: FailedInput) -> None:
+        self._span.count_failure()
+        self._on_failure(failed)
