@@ -368,7 +368,7 @@ sections:
       summary: Ends an open incident by accepting its behaviour as normal. This cannot be undone. 400 if it has ended.
       returns: Incident
     /api/zs/findings:
-      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time.
+      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `wait=false`, a busy stack [states what its sample lacks](findings.md#rankings).
       query: start end since service environment preview incidents maxAge wait
       returns: RankedFindings
     /api/zs/queries:

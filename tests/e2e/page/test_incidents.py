@@ -60,6 +60,17 @@ def _loaded(page: Page) -> None:
     expect(page.locator("[aria-busy]")).to_have_count(0)
 
 
+def test_overview_states_what_the_sample_of_findings_lacks(
+    page: Page, url: str
+) -> None:
+    limits = {"sampleEndUnixNano": str(time.time_ns()), "undersampledOperations": 3}
+    ranking = {"findings": [], "analysedTraces": 9, "preview": False} | limits
+    page.route("**/api/zs/findings?*", lambda route: route.fulfill(json=ranking))
+    page.goto(url)
+    text = r"9 traces, which ends at 20.* and may miss problems of 3 operations\."
+    expect(page.get_by_text(re.compile(text))).to_be_visible()
+
+
 def test_overview_leads_with_the_ongoing_incident(page: Page, url: str) -> None:
     page.goto(url)
     expect(page.get_by_test_id("verdict")).to_contain_text("1 ongoing incident")

@@ -114,7 +114,8 @@ class FindingRanker:
         """Rank the findings of a window. A `stored` tally takes the place of its sample.
 
         With `supplements`, the newest traces and the slowest ones of rare operations are
-        analysed in addition to a stored tally. A preview omits the slowest ones.
+        analysed in addition to a stored tally. A preview omits the slowest ones. Without
+        `supplements`, the result states what the tally lacks.
         """
         services = window.named(service)
         rows = [row for row in window.rows if row.identity in services]
@@ -180,11 +181,17 @@ class FindingRanker:
         findings.sort(
             key=lambda each: (-int(each["totalNano"]), each["service"], each["subject"])
         )
-        return {
+        body: RankedFindings = {
             "findings": findings[:MAX_FINDINGS],
             "analysedTraces": _trace_count(tally, rows),
             "preview": is_preview or omits_slowest,
         }
+        if not supplements and spans.first_ns < window.end_ns:
+            body["sampleEndUnixNano"] = str(spans.first_ns)
+        if not supplements and uncovered:
+            operations = {(row.identity, row.operation) for row in uncovered}
+            body["undersampledOperations"] = len(operations)
+        return body
 
     async def _tallies(
         self, sizes: Mapping[bytes, TraceSize]

@@ -40,3 +40,5 @@ class RankedFindings(TypedDict):
     analysedTraces: int
     preview: bool
     complete: NotRequired[bool]
+    sampleEndUnixNano: NotRequired[str]
+    undersampledOperations: NotRequired[int]

@@ -1143,6 +1143,8 @@ export interface RankedFindings {
   analysedTraces: number;
   preview: boolean;
   complete?: boolean;
+  sampleEndUnixNano?: string;
+  undersampledOperations?: number;
 }
 
 export interface RankedQueries {

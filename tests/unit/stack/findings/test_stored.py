@@ -178,6 +178,31 @@ def test_busy_stack_reads_traces_only_for_a_request_that_waits(monkeypatch):
     _run(scenario, _repeated_query())
 
 
+@pytest.mark.parametrize(
+    ("max_traces", "end_s", "wait", "expected"),
+    [
+        (0.1, _END_S + 600, "false", {"operations": 1, "end_s": 21_540}),
+        (0.1, _END_S + 600, "true", {}),
+        (40, 9_060, "false", {}),
+    ],
+)
+def test_busy_stack_states_what_its_stored_sample_lacks(
+    monkeypatch, max_traces, end_s, wait, expected
+):
+    monkeypatch.setattr(sampling, "_MAX_TRACES", max_traces)
+    monkeypatch.setattr(data, "MAX_UNSAMPLED_SPANS", 1)
+
+    async def scenario(stack):
+        await stack.store.write(_requests([_END_S + 590]))
+        await _evaluate(stack)
+        body = await _body(stack, 0, end_s, wait=wait)
+        assert body.get("undersampledOperations") == expected.get("operations")
+        end_ns = expected and str(T0_NS + expected["end_s"] * 10**9)
+        assert body.get("sampleEndUnixNano", {}) == end_ns
+
+    _run(scenario, _repeated_query())
+
+
 def test_late_trace_reaches_a_merged_tally_across_a_restart():
     async def scenario(stack):
         await stack.store.write(_requests([9_001], "carts"))

@@ -6,7 +6,7 @@
 /** @import { TimeRange } from "../base/timerange.js" */
 import { getJson } from "../base/api.js";
 import { afterPaint, h, untrustedName, untrustedText } from "../base/dom.js";
-import { duration, escapeName, number, plural } from "../base/format.js";
+import { dateMinute, duration, escapeName, number, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
 import { PREFIXES } from "../errors/groups.js";
 import { getAnalysis, refinedSection } from "./refine.js";
@@ -28,9 +28,10 @@ const MAX_IN_TRACE = 2;
  * @returns {{element: HTMLElement, all: Promise<RankedFinding[]>}} `all` never rejects.
  */
 export function rankedFindings(page, range, service) {
-  /** @param {RankedFindings} result */
-  const draw = ({ findings, analysedTraces }) => {
-    const sample = `a sample of ${plural(analysedTraces, "trace")}`;
+  /** @param {RankedFindings} ranking */
+  const draw = (ranking) => {
+    const { findings } = ranking;
+    const sample = describeSample(ranking);
     const own = findings.filter(({ incidentId }) => !incidentId);
     if (!own.length)
       return [
@@ -56,6 +57,16 @@ export function rankedFindings(page, range, service) {
       () => [],
     ),
   };
+}
+
+/** @param {RankedFindings} ranking */
+function describeSample({ analysedTraces, sampleEndUnixNano, undersampledOperations }) {
+  const limits = [
+    sampleEndUnixNano && `ends at ${dateMinute(BigInt(sampleEndUnixNano))}`,
+    undersampledOperations && `may miss problems of ${plural(undersampledOperations, "operation")}`,
+  ].filter(Boolean);
+  const sample = `a sample of ${plural(analysedTraces, "trace")}`;
+  return limits.length ? `${sample}, which ${limits.join(" and ")}` : sample;
 }
 
 /**
