@@ -41,6 +41,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     LONG_WAIT_S,
     MIN_HARM_S,
     MIN_SHARE,
+    TAIL_QUANTILE,
 )
 
 MAX_CAUSES: Final = 10
@@ -51,7 +52,6 @@ _CERTAINTY: Final = 50.0
 """Below this evidence, a cause ranks lower in proportion, because it may be noise."""
 
 _TIME: Final = Scale(margin=0.001, ratio=1.5)
-_USUAL_QUANTILE: Final = 0.9
 _MIN_TIME_SHARE: Final = 0.1
 """A slow step must add this share of its trace's time to be a symptom."""
 
@@ -205,7 +205,7 @@ def _tests(now: Timeline, before: Timeline) -> Iterator[_Test]:
             limit, shares = 0.5, np.ones(len(values))
             if effect is Effect.SLOW:
                 middle = median(usual_values)
-                high = usual_values[int(_USUAL_QUANTILE * (len(usual_values) - 1))]
+                high = usual_values[int(TAIL_QUANTILE * (len(usual_values) - 1))]
                 limit = max(float(_TIME.limit(middle)), high)
                 total_s = entry_s[np.searchsorted(keys, rows["request"][is_valid])]
                 shares = (values - middle) / np.maximum(total_s, values + 1e-9)

@@ -355,7 +355,9 @@ class _Detector:
             own = baseline[baseline["series"] == code]
             usual = quantile(own["level"], own["weight"])
             if is_slow:
-                highest = quantile(own["level"], own["weight"], 0.9)
+                highest = quantile(
+                    own["level"], own["weight"], thresholds.TAIL_QUANTILE
+                )
                 limit = scale.level(scale.limit(scale.value(usual + 1)))
                 limits[code] = max(int(limit), int(highest) + 1)
             elif usual >= HIT:

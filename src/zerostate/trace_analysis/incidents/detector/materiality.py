@@ -89,7 +89,9 @@ def is_steady_growth(alarm: Alarm) -> bool:
     levels = [np.average(each["level"], weights=each["weight"]) for each in parts]
     ratios = 2 ** (np.diff(levels) / LEVELS_PER_OCTAVE)
     # The abnormal requests may be the slowest few, so they are compared with the tail.
-    tail_s = quantile(parts[-1]["time_s"], parts[-1]["weight"], 0.9)
+    tail_s = quantile(
+        parts[-1]["time_s"], parts[-1]["weight"], thresholds.TAIL_QUANTILE
+    )
     return bool(
         ratios.min() >= _MIN_GROWTH_RATIO
         and _median(alarm.abnormal, "time_s") < _JUMP_RATIO * ratios[-1] * tail_s
@@ -244,7 +246,10 @@ def _is_within_tail(alarm: Alarm) -> bool:
     """Return whether slow requests fit the usual long tail of an operation, such as an LLM call."""
     slow, usual = alarm.abnormal, alarm.baseline
     times_s, weights = usual["time_s"], usual["weight"]
-    median_s, high_s = quantile(times_s, weights), quantile(times_s, weights, 0.9)
+    median_s, high_s = (
+        quantile(times_s, weights),
+        quantile(times_s, weights, thresholds.TAIL_QUANTILE),
+    )
     is_heavy = high_s >= max(1, thresholds.HEAVY_TAIL_RATIO * median_s)
     if alarm.track.effect is not Effect.SLOW or not (
         is_heavy or has_flag(usual, Flag.IS_MODEL).any()

@@ -34,16 +34,16 @@ from zerostate.trace_analysis.incidents.shared.facts import (
 )
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
+    IMMEDIATE_S,
     MIN_AFFECTED,
     MIN_BASELINE,
+    NEARLY_ALL_SHARE,
     QUIET_S,
+    STALL_S,
 )
 from zerostate.trace_analysis.requests.roles import is_health_check
 
 _MIN_STOP_S: Final = 15
-_MIN_TIMEOUT_S: Final = 1
-_LEAD_S: Final = 3
-_TOTAL_SHARE: Final = 0.9
 _HELD_RATIO: Final = 0.9
 _EVIDENCE: Final = {
     **dict.fromkeys(PLACES, "by_place"),
@@ -156,11 +156,11 @@ def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
     """Describe a callee that recorded no spans for failed calls: unreachable, unresponsive or hanging."""
     first_s, last_s = main.rows["start_s"][[0, -1]].tolist()
     served = timeline.served({main.series.server}, first_s - BASELINE_S, last_s)
-    count = int(np.count_nonzero(served["start_s"] > first_s + _LEAD_S))
+    count = int(np.count_nonzero(served["start_s"] > first_s + IMMEDIATE_S))
     state, mechanism = "unreachable", Mechanism.STOPPED
     symptom = describe(timeline.labels, main)
     waited_s = typical(main.rows, "step_s")
-    if waited_s >= _MIN_TIMEOUT_S:
+    if waited_s >= STALL_S:
         # A deadlock and a host that drops packets look the same to a caller.
         attempts = round(typical(main.rows, "calls"))
         state, symptom = (
@@ -187,9 +187,9 @@ def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
         else shorten(operation)
     )
     calls = timeline.during(main.code, first_s, last_s)
-    is_partial = mechanism is Mechanism.STOPPED and len(main.rows) < _TOTAL_SHARE * len(
-        calls
-    )
+    is_partial = mechanism is Mechanism.STOPPED and len(
+        main.rows
+    ) < NEARLY_ALL_SHARE * len(calls)
     return Explanation(
         main,
         fact("resource", name=name, part=part),
@@ -208,7 +208,7 @@ def _only_stopped(names: Array, offsets_s: Array) -> str:
     `names` and `offsets_s` have each request's instance or operation, and its time since the fault
     began.
     """
-    is_during = offsets_s > _LEAD_S
+    is_during = offsets_s > IMMEDIATE_S
     during, count = set(names[is_during]), np.count_nonzero(is_during)
     stopped = [
         name

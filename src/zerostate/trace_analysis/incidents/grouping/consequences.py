@@ -2,7 +2,6 @@
 
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Final
 
 from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
 from zerostate.trace_analysis.incidents.impact.losses import is_similar
@@ -17,6 +16,7 @@ from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
+    IMMEDIATE_S,
     LONG_WAIT_S,
     MIN_AFFECTED,
     MIN_GAP_RATIO,
@@ -25,8 +25,6 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     QUIET_S,
     STALL_S,
 )
-
-_LEAD_S: Final = 3
 
 
 def attach_consequences(timeline: Timeline, groups: Sequence[Group]) -> list[Group]:
@@ -125,7 +123,7 @@ def _is_side_effect(
     ):
         return is_smaller
     # A stall that preceded the failures of another subsystem would give them its start.
-    is_earlier = group.has(Mechanism.STALLED_CALLER) and lag_s < -_LEAD_S
+    is_earlier = group.has(Mechanism.STALLED_CALLER) and lag_s < -IMMEDIATE_S
     if group.has(Mechanism.DEPLOYMENT) or (is_earlier and not cause.loss.is_delay):
         return False
     if group.server in callees and loss.is_delay and is_smaller:
@@ -193,7 +191,7 @@ def _explains_backlog(
     if cause.loss.is_minor and group.start_s > cause.start_s + AFTERMATH_S:
         return False
     # A producer that was held up sends its messages at once when it is released.
-    is_released = abs(group.start_s - cause.end_s) <= _LEAD_S
+    is_released = abs(group.start_s - cause.end_s) <= IMMEDIATE_S
     ends = consumers(timeline, first) + ([first.series.service] if is_released else [])
     # A consumer that does not resume after the cause has ended is another incident.
     resumed_s = (first.rows["start_s"] + first.rows["time_s"]).min()

@@ -14,25 +14,20 @@ from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
-    MAX_WARM_UP_DELAY_S,
     MIN_AFFECTED,
     MIN_BASELINE,
     MIN_LOST_RATIO,
+    MOST_SHARE,
+    NEARLY_ALL_SHARE,
     NOTICEABLE_S,
     QUIET_S,
+    STALL_S,
     WARM_UP_S,
 )
-
-_MIN_GENERAL_SHARE: Final = 0.7
-"""On a busy host, about half of the requests are abnormal at times."""
-_MIN_YOUNG_SHARE: Final = 0.7
-"""The other slow requests are the usual stalls."""
 
 _WARM_UP_REQUESTS: Final = 5
 """The requests of each operation that load its code, however long after the start they come."""
 
-_MIN_MILD_SHARE: Final = 0.9
-"""The very first requests of a process may take longer."""
 
 _MIN_FADING_RATIO: Final = 1.5
 """A fault ends abruptly if at all, whereas the delay of a warm-up keeps falling."""
@@ -64,7 +59,7 @@ def _are_bystanders(timeline: Timeline, own: Sequence[Symptom]) -> bool:
     served = sum(len(timeline.during(code, loss.start_s, loss.end_s)) for code in codes)
     least_lost_s = MIN_LOST_RATIO * max(loss.end_s - loss.start_s, AFTERMATH_S) / 2
     is_slight = loss.delay_s < NOTICEABLE_S and loss.lost_s < least_lost_s
-    return is_slight or len(loss.rows) < max(MIN_BASELINE, _MIN_GENERAL_SHARE * served)
+    return is_slight or len(loss.rows) < max(MIN_BASELINE, MOST_SHARE * served)
 
 
 @rule
@@ -73,7 +68,7 @@ def _is_warm_up(timeline: Timeline, own: Sequence[Symptom]) -> bool:
     for each in own:
         # The spans cannot show what happens in the rest of a longer change.
         is_seen = each.change and each.change.progress.last_s <= timeline.end_s + 1
-        is_mild = each.effect is Effect.SLOW and each.added_s < MAX_WARM_UP_DELAY_S
+        is_mild = each.effect is Effect.SLOW and each.added_s < STALL_S
         if not (is_seen and is_mild):
             return False
     births_s = _births_s(timeline)
@@ -85,21 +80,22 @@ def _is_warm_up(timeline: Timeline, own: Sequence[Symptom]) -> bool:
     ]
     # The warm-up of a busy operation must not outnumber the fault of a rare one.
     for is_young in (each <= 1 for each in parts):
-        if (~is_young).sum() >= MIN_BASELINE and is_young.mean() < _MIN_YOUNG_SHARE:
+        if (~is_young).sum() >= MIN_BASELINE and is_young.mean() < MOST_SHARE:
             return False
     ages = np.concatenate(parts)
     count = np.count_nonzero(ages <= 1)
-    if count < max(MIN_AFFECTED, _MIN_YOUNG_SHARE * len(ages)):
+    if count < max(MIN_AFFECTED, MOST_SHARE * len(ages)):
         return False
     added_s = np.concatenate([each.rows["time_s"] - each.usual_s for each in own])
     by_age = np.argsort(ages, kind="stable")[:count]
     younger_s, older_s = map(median, np.array_split(added_s[by_age], 2))
     # The very first requests of each operation cannot show yet whether the delay falls.
-    is_early = np.mean(np.concatenate(ranks) < MIN_AFFECTED) >= _MIN_YOUNG_SHARE
-    long_count = np.count_nonzero(added_s >= MAX_WARM_UP_DELAY_S)
+    is_early = np.mean(np.concatenate(ranks) < MIN_AFFECTED) >= MOST_SHARE
+    # The very first requests of a process may take longer.
+    long_count = np.count_nonzero(added_s >= STALL_S)
     return bool(
         (is_early or younger_s >= _MIN_FADING_RATIO * older_s)
-        and long_count < max(MIN_AFFECTED, (1 - _MIN_MILD_SHARE) * len(added_s))
+        and long_count < max(MIN_AFFECTED, (1 - NEARLY_ALL_SHARE) * len(added_s))
     )
 
 

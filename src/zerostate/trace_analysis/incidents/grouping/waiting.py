@@ -27,13 +27,12 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
     MIN_BASELINE,
     MIN_EVIDENCE,
+    MOST_SHARE,
 )
 
 _MIN_CORRELATION: Final = 0.8
 
 _MIN_LOAD_RATIO: Final = 2
-
-_AT_LIMIT_SHARE: Final = 0.7
 
 
 def rows_of(
@@ -134,7 +133,7 @@ def concurrency_limit(
     running = rows_in_flight(rows) + 1
     limit = int(running.max())
     busy_ratio = rows["time_s"].sum() / (limit * max(np.ptp(rows["start_s"]), 1))
-    if min(np.mean(running == limit), busy_ratio) >= _AT_LIMIT_SHARE:
+    if min(np.mean(running == limit), busy_ratio) >= MOST_SHARE:
         shares = np.bincount(rows["series"], rows["time_s"]) / rows["time_s"].sum()
         name = (
             timeline.series[shares.argmax()].operation

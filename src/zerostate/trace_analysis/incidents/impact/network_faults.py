@@ -25,6 +25,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_FAILED_CHECKS,
     NOTICEABLE_S,
     ONSET_S,
+    STALL_S,
 )
 from zerostate.trace_analysis.peer_names import with_names
 
@@ -51,8 +52,6 @@ DISCONNECTS: Final = ("peer_lost", "peer_unreachable", "request_timeout")
 _LINK_ERRORS: Final = (*DISCONNECTS, "offline", "packet_loss", "task_interrupted")
 
 _MIN_LOAD_RATIO: Final = 1.5
-_MAX_LOAD_DELAY_S: Final = 1.0
-"""A large job or a busy requester delays the messages of all peers, by less than this."""
 
 _MIN_LONG_DELAYS: Final = 5
 """One pause of a busy process delays fewer of its calls."""
@@ -100,7 +99,7 @@ def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
     if symptom.effect is not Effect.SLOW:
         return []
     # A lasting ordinary delay must not hide a period of longer ones.
-    rows = symptom.rows[symptom.delays_s >= _MAX_LOAD_DELAY_S]
+    rows = symptom.rows[symptom.delays_s >= STALL_S]
     periods = np.split(rows, np.flatnonzero(np.diff(rows["start_s"]) > ONSET_S) + 1)
     parts = (replace(symptom, rows=e) for e in periods if len(e) >= _MIN_LONG_DELAYS)
     return [each for each in parts if not _is_ordinary(timeline, each)]
@@ -181,7 +180,8 @@ def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
     """Return whether slow calls to a peer are explained by load or block times, or are negligible."""
     if _is_chain(timeline, symptom.series.server):
         return symptom.added_s < LONG_WAIT_S  # Confirmations wait for blocks.
-    if not NOTICEABLE_S <= symptom.added_s < _MAX_LOAD_DELAY_S:
+    # A large job or a busy requester delays the messages of all peers, but stalls none.
+    if not NOTICEABLE_S <= symptom.added_s < STALL_S:
         return symptom.added_s < NOTICEABLE_S
     is_general = (
         _delayed_share(timeline, symptom, symptom.series.service) >= CERTAIN_SHARE

@@ -22,6 +22,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     CERTAIN_SHARE,
     DAY_S,
+    HARM_RATIO,
     MIN_AFFECTED,
     ONSET_S,
     RECURRENCE_S,
@@ -33,7 +34,6 @@ SETTLE_S: Final = 60
 UNCONFIRMED_S: Final = DAY_S
 """An outage whose data has stopped is closed only after this time."""
 
-_WORSE_RATIO: Final = 4
 _MIN_WORSE_SHARE: Final = 0.2
 """A share of failed requests below this is not much worse than any other."""
 
@@ -336,10 +336,10 @@ def _worsening(reported: Severity, now: Severity) -> Kind | None:
     if now.is_failing and (is_outage or not reported.is_failing):
         return Kind.ESCALATED
     has_more_failures = now.failed_share >= max(
-        _MIN_WORSE_SHARE, _WORSE_RATIO * reported.failed_share
+        _MIN_WORSE_SHARE, HARM_RATIO * reported.failed_share
     )
     is_slower = (
-        not reported.is_failing and 0 < _WORSE_RATIO * reported.delay_s <= now.delay_s
+        not reported.is_failing and 0 < HARM_RATIO * reported.delay_s <= now.delay_s
     )
     return Kind.WORSENED if has_more_failures or is_slower else None
 

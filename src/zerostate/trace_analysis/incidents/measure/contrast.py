@@ -10,6 +10,7 @@ from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,
     MIN_BASELINE,
+    MOST_SHARE,
 )
 
 MIN_CONFINEMENT_EVIDENCE: Final = 8.0
@@ -23,11 +24,7 @@ EARLIEST: Final = 10
 _MIN_COVERAGE: Final = 0.85
 """The other affected requests are the usual failures and stalls."""
 
-_MIN_EARLY_COVERAGE: Final = 0.7
 _MIN_ODDS_RATIO: Final = 6
-
-_MIN_EXCLUSIVE_COVERAGE: Final = 0.7
-"""The usual slow requests count as affected too, so a value that no healthy one has needs less."""
 
 
 class ComparedRequests(NamedTuple):
@@ -116,7 +113,8 @@ def confinement(
     is_other = has_key & ~requests.is_affected
     concurrent = has_value[is_other & ~requests.is_earlier]
     is_exclusive = len(concurrent) >= MIN_BASELINE and not concurrent.any()
-    coverage = _MIN_EXCLUSIVE_COVERAGE if is_exclusive else _MIN_COVERAGE
+    # The usual slow requests count as affected too, so a value that no healthy one has needs less.
+    coverage = MOST_SHARE if is_exclusive else _MIN_COVERAGE
     if affected.sum() < max(MIN_AFFECTED, coverage * len(affected)):
         return None
     is_earlier = is_other & requests.is_earlier
@@ -157,7 +155,7 @@ def _is_new(requests: ComparedRequests, has_value: Array, is_earlier: Array) -> 
     earliest = has_value[requests.is_affected][:EARLIEST]
     if (
         np.count_nonzero(is_earlier & ~has_value) < MIN_AFFECTED
-        or earliest.mean() < _MIN_EARLY_COVERAGE
+        or earliest.mean() < MOST_SHARE
     ):
         return False
     # Earlier requests that were healthy with the value show that something else changed.

@@ -22,6 +22,7 @@ from zerostate.trace_analysis.incidents.measure.charges import (
 )
 from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
 from zerostate.trace_analysis.incidents.measure.spans import (
+    MAX_DEPTH,
     Array,
     Origin,
     Shape,
@@ -35,7 +36,6 @@ from zerostate.trace_analysis.statements.statement import Cursor
 from zerostate.units import NS_PER_S
 
 _MAX_DETACHED_DEPTH: Final = 3
-_MAX_DEPTH: Final = 64
 
 _ROUNDING_S: Final = 1e-6
 """The error of a time as a float."""
@@ -192,7 +192,7 @@ class _Forest:
     def _with_ancestors(self, is_marked: Array) -> Array:
         """Extend a mask of spans to their ancestors, stopping at message consumers."""
         is_marked, at = is_marked.copy(), np.flatnonzero(is_marked)
-        for _ in range(_MAX_DEPTH):
+        for _ in range(MAX_DEPTH):
             at = self.parent[at[self.kind[at] != Kind.CONSUMER]]
             if not len(at := np.unique(at[~is_marked[at]])):
                 break

@@ -9,12 +9,17 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.measure.charges import Series
 from zerostate.trace_analysis.incidents.measure.forest import request_keys
-from zerostate.trace_analysis.incidents.measure.spans import Array, Spans, find, keys_of
+from zerostate.trace_analysis.incidents.measure.spans import (
+    MAX_TEXT_CHARS,
+    Array,
+    Spans,
+    find,
+    keys_of,
+)
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.log_messages import message_of
 
-_MAX_READ_CHARS: Final = 300
 _TEMPLATE_WORDS: Final = 6
 """Values usually follow the constant words of a message."""
 
@@ -53,7 +58,7 @@ def template_of(text: str) -> str:
     line = (
         message_of(text).text
         if text.startswith("{") or "msg=" in text
-        else text[:_MAX_READ_CHARS]
+        else text[:MAX_TEXT_CHARS]
     )
     if location := _LOCATION.search(line):
         return location[0]

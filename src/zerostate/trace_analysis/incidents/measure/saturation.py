@@ -11,6 +11,7 @@ import numpy as np
 from zerostate.trace_analysis.conventions import UNKNOWN_SERVICE, first_text
 from zerostate.trace_analysis.incidents.measure.selectors import shared_attributes
 from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
+from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
 from zerostate.trace_analysis.metric_conventions import METERS, Meter, Resource, Unit
 
 STALLING: Final = (
@@ -25,7 +26,6 @@ STALLING: Final = (
 _SUSTAINED_QUANTILE: Final = 0.75
 """A gradual fault reaches its limit only late, and one point may be a spike."""
 
-_MIN_SERVED_SHARE: Final = 0.5
 _EMPTY_SHARE: Final = 0.0001
 
 EXPORT_INTERVAL_S: Final = 60
@@ -153,7 +153,7 @@ class Meters:
             )
             own = {each: measure(each) for each in affected}
             served = sum(count for each, count in affected.items() if own[each])
-            if not served or served < _MIN_SERVED_SHARE * sum(affected.values()):
+            if not served or served < CERTAIN_SHARE * sum(affected.values()):
                 continue
             # A host's saturation need not show in each of its processes.
             others = list(map(measure, healthy))

@@ -40,6 +40,9 @@ Array: TypeAlias = np.ndarray[Any, Any]
 
 MAX_TEXT_CHARS: Final = 300
 
+MAX_DEPTH: Final = 64
+"""The levels of spans that a search up or down a trace follows."""
+
 
 ORIGIN_KEYS: Final = {
     "namespace": (NAMESPACE_KEY,),

@@ -4,7 +4,7 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from functools import cached_property
-from typing import Final, final
+from typing import final
 
 import numpy as np
 
@@ -23,12 +23,12 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     find,
 )
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
-from zerostate.trace_analysis.incidents.shared.thresholds import EXPORT_DELAY_S
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    EXPORT_DELAY_S,
+    MIN_AFFECTED,
+)
 from zerostate.trace_analysis.peer_names import distinct_name
 from zerostate.trace_analysis.service_names import service_names
-
-_MIN_UNCONSUMED: Final = 3
-"""Messages are overdue once this many should have been consumed, at the usual share."""
 
 
 def _named_callees(charges: Charges) -> list[Origin]:
@@ -231,7 +231,8 @@ class Timeline:
             if self.is_continuous and len(consumed):
                 waiting = sent[consumed[-1] + 1 :]
                 share = len(consumed) / (consumed[-1] + 1)
-                if len(waiting) * share >= _MIN_UNCONSUMED:
+                # Messages are overdue once several should have been consumed, at the usual share.
+                if len(waiting) * share >= MIN_AFFECTED:
                     # A consumer is reported only after it has finished.
                     unseen_s = EXPORT_DELAY_S + consumers["request_time_s"].max()
                     waits_s = self.end_s - waiting["start_s"]

@@ -14,9 +14,7 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     span_keys,
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-
-_MIN_CALLED_SHARE: Final = 0.5
-"""If other services make this share of an operation's requests, it is no entry point."""
+from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
 
 
 @final
@@ -100,7 +98,8 @@ class UserRequests:
             return np.asarray(is_cut)
         series = rows["series"]
         called = np.bincount(series, has_caller)[series]
-        is_inner = is_cut & (called >= _MIN_CALLED_SHARE * np.bincount(series)[series])
+        # An operation that other services mostly call is no entry point.
+        is_inner = is_cut & (called >= CERTAIN_SHARE * np.bincount(series)[series])
         is_inner |= is_fragment
         services = encode((each.service for each in self._timeline.series), {})[series]
         at = np.flatnonzero(is_cut | (~has_caller & ~rows["is_background"]))

@@ -13,6 +13,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
 )
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.impact.symptoms import label_of
+from zerostate.trace_analysis.incidents.measure.spans import MAX_DEPTH
 from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact, shorten_error
@@ -23,7 +24,6 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 
 _HEADING: Final = re.compile(r":$|^\d+ (?:\w+ )?errors?\b")
 _MAX_LINES: Final = 3
-_MAX_DEPTH: Final = 64
 MAX_MESSAGE_CHARS: Final = 500
 
 _MIN_SECOND_SHARE: Final = 0.2
@@ -165,13 +165,13 @@ def nearest_exception(spans: Sequence[SpanDetail], key: int) -> list[str] | None
         return None
     relatives, span = [origin], origin
     own = [each for each in spans if each.origin == origin.origin]
-    for _ in range(_MAX_DEPTH):
+    for _ in range(MAX_DEPTH):
         children = _failed_below(own, span)
         if not children:
             break
         relatives.insert(0, span := children[-1])
     span = origin
-    for _ in range(_MAX_DEPTH):
+    for _ in range(MAX_DEPTH):
         if (
             parent := by_key.get(span.parent)
         ) is None or parent.origin != origin.origin:
@@ -186,7 +186,7 @@ def _failed_below(spans: Sequence[SpanDetail], top: SpanDetail) -> list[SpanDeta
     A request can fail although its server span does not, as with GraphQL.
     """
     parents = {top.key}
-    for _ in range(1 if top.failed else _MAX_DEPTH):
+    for _ in range(1 if top.failed else MAX_DEPTH):
         children = [each for each in spans if each.parent in parents]
         if (failed := [each for each in children if each.failed]) or not children:
             return failed

@@ -22,7 +22,7 @@ from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
-    NOTICEABLE_S,
+    STALL_S,
 )
 from zerostate.trace_analysis.metric_conventions import Unit
 
@@ -48,10 +48,7 @@ def saturated_resources(case: Case) -> Iterator[Reason]:
     # A lack of CPU time makes requests slow, and fails them only through timeouts.
     has_delay = any(
         each.effect is Effect.HANGING
-        or (
-            each.effect in FAILURES
-            and median(each.rows["request_time_s"]) >= 10 * NOTICEABLE_S
-        )
+        or (each.effect in FAILURES and median(each.rows["request_time_s"]) >= STALL_S)
         or each.effect in (Effect.SLOW, Effect.MORE_CALLS)
         for each in case.symptoms
     )

@@ -23,12 +23,11 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_BASELINE,
     MIN_PERIOD_EVIDENCE,
     MIN_RISK_RATIO,
+    MOST_SHARE,
     ONSET_S,
 )
 
 _MIN_EVIDENCE: Final = 12.0
-_MIN_EXPLAINED_SHARE: Final = 0.7
-"""The share of the added requests that must have the value."""
 
 _MAX_USUAL_SHARE: Final = 0.3
 
@@ -64,7 +63,7 @@ def surge(case: Case) -> Iterator[Reason]:
             continue
         rate, usual = rates(each.has_value)
         score = float(evidence(now.sum(), len(now), before.sum(), len(before)))
-        is_cause = rate - usual >= _MIN_EXPLAINED_SHARE * (total - usual_total)
+        is_cause = rate - usual >= MOST_SHARE * (total - usual_total)
         if (
             is_cause
             and now.mean() > before.mean()

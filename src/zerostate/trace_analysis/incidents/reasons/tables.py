@@ -20,9 +20,9 @@ from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, literal
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import fact, shorten
+from zerostate.trace_analysis.incidents.shared.thresholds import MOST_SHARE
 from zerostate.trace_analysis.query_text import field_of
 
-_MIN_SHARE: Final = 0.7
 _TIE: Final = 0.01
 """Tables that are always joined cannot be told apart."""
 
@@ -45,7 +45,7 @@ def slow_table(case: Case) -> Iterator[Reason]:
     scores = {
         name: share - healthy[name]
         for name, share in shares.items()
-        if share >= _MIN_SHARE and 1 - share < (1 - usual[name]) / _MIN_RISE_RATIO
+        if share >= MOST_SHARE and 1 - share < (1 - usual[name]) / _MIN_RISE_RATIO
     }
     tables = [name for name in scores if scores[name] >= max(scores.values()) - _TIE]
     statement = label_of(timeline.labels, case.main.rows, case.main.delays_s).text

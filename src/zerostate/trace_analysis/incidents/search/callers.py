@@ -39,14 +39,14 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_PERIOD_EVIDENCE,
     MIN_REQUEST_SLOWDOWN,
     MINOR_RATIO,
+    MOST_SHARE,
+    NEARLY_ALL_SHARE,
 )
 
 _MAX_DELAY_RATIO: Final = 3
 """A packet delay applies once to a response, but several times to a call with a handshake."""
 
 _PARTS: Final = (Signal.OWN, Signal.CALL, Signal.TRANSIT)
-_TOTAL_SHARE: Final = 0.9
-_MOST_SHARE: Final = 0.7
 
 _MIN_POOL_WAIT_S: Final = 0.1
 """A refused connection fails faster than this, and a pool's timeout does not."""
@@ -239,7 +239,7 @@ def _is_shifted(added_s: Array, usual_count: int) -> bool:
     """Return whether significantly more than half of the durations exceed the usual median."""
     slower, count = int(np.count_nonzero(added_s > 0)), len(added_s)
     return bool(
-        slower >= _MOST_SHARE * count
+        slower >= MOST_SHARE * count
         and evidence(slower, count, usual_count / 2, usual_count) >= MIN_PERIOD_EVIDENCE
     )
 
@@ -256,7 +256,7 @@ def _waits_for_pool(timeline: Timeline, loss: Loss) -> bool:
         for each in (served["start_s"], ends_s)
     )
     # In a sample, the requests in flight are unknown.
-    return bool(rows["weight"].max() > 1 or np.mean(started - ended > 1) >= _MOST_SHARE)
+    return bool(rows["weight"].max() > 1 or np.mean(started - ended > 1) >= MOST_SHARE)
 
 
 def _is_caller_delayed(
@@ -287,9 +287,9 @@ def _is_caller_delayed(
         times_s = rows["time_s"] / np.maximum(rows["calls"], 1)
         low_s, high_s = (quantile(times_s, rows["weight"], q) for q in (0.25, 0.75))
         calls = timeline.during(inbound.code, *rows["start_s"][[0, -1]])
-        is_constant = high_s - low_s <= delay_s / 2 and len(rows) >= _TOTAL_SHARE * len(
-            calls
-        )
+        is_constant = high_s - low_s <= delay_s / 2 and len(
+            rows
+        ) >= NEARLY_ALL_SHARE * len(calls)
         if (
             inbound.effect is Effect.SLOW
             and max(added_s, delay_s) <= _MAX_DELAY_RATIO * min(added_s, delay_s)

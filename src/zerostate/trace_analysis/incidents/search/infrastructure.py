@@ -29,12 +29,11 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     BASELINE_S,
     MIN_EVIDENCE,
+    NEARLY_ALL_SHARE,
 )
 
 NAME_RESOLUTION: Final = "name resolution"
 
-_MIN_LOOKUP_SHARE: Final = 0.9
-"""An operation reads through a cache if this share of its requests calls it."""
 
 _MIN_MISS_RISE: Final = 0.3
 
@@ -136,7 +135,8 @@ def _missed_cache(
             continue
         lookups, queries = users(code), users(symptom.code)
         requests = users(timeline.own(code))
-        if not lookups.all() or (lookups < _MIN_LOOKUP_SHARE * requests).any():
+        # An operation reads through a cache only if nearly all its requests call it.
+        if not lookups.all() or (lookups < NEARLY_ALL_SHARE * requests).any():
             continue
         queries = np.minimum(queries, lookups)
         share, usual = queries / lookups

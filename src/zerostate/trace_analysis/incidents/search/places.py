@@ -1,7 +1,7 @@
 """The instances, hosts or zones in which requests suffer, while they are healthy elsewhere."""
 
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
@@ -30,10 +30,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     LASTING_SLOWDOWN_RATIO,
     MIN_BASELINE,
+    MOST_SHARE,
 )
-
-_MIN_SHARE: Final = 0.7
-"""This share of a loss must lie in a place. The rest are the usual stalls and failures."""
 
 
 class _Side(NamedTuple):
@@ -97,7 +95,7 @@ def _slowest(scene: Scene, loss: Loss) -> Loss | None:
         return None
     rows, delays_s = loss.distinct
     covered_s = delays_s[np.isin(rows["request"], slowest.rows["request"])].sum()
-    return slowest if covered_s >= _MIN_SHARE * delays_s.sum() else None
+    return slowest if covered_s >= MOST_SHARE * delays_s.sum() else None
 
 
 def _place_of(timeline: Timeline, loss: Loss, side: str) -> SuspectedCause | None:
@@ -186,7 +184,7 @@ def _place(
             values.update(proof.values)
     residents: dict[Loss, _Side] = {}
     for side in sides:
-        if np.isin(values_of(side), list(values)).mean() >= _MIN_SHARE:
+        if np.isin(values_of(side), list(values)).mean() >= MOST_SHARE:
             residents.setdefault(side.loss, side)
     if leader.loss not in residents:
         return None
@@ -215,7 +213,7 @@ def _neighbours(
         usual = usual[is_there[usual["origin"]]]
         slow = now[now["time_s"] >= TIME.limit(median(usual["time_s"]))]
         hits, served = (is_there[each["origin"]].sum() for each in (slow, now))
-        enough = max(MIN_BASELINE, CERTAIN_SHARE * served, _MIN_SHARE * len(slow))
+        enough = max(MIN_BASELINE, CERTAIN_SHARE * served, MOST_SHARE * len(slow))
         if len(usual) >= MIN_BASELINE and hits >= enough:
             symptom = Symptom(code, series, Effect.SLOW, slow, usual)
             yield from _sides(timeline, Loss([symptom]), field)

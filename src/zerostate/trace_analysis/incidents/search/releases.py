@@ -1,7 +1,6 @@
 """The evidence that a release is at fault."""
 
 from collections.abc import Sequence
-from typing import Final
 
 import numpy as np
 
@@ -18,13 +17,11 @@ from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
+    IMMEDIATE_S,
     MIN_AFFECTED,
     ONSET_S,
     QUIET_S,
 )
-
-_IMMEDIATE_S: Final = 3
-"""Two events within this time are hardly a coincidence."""
 
 
 @rule
@@ -54,7 +51,7 @@ def _starts_with_release(
     is_released = np.isin(field_of(timeline, "version", requests["origin"]), versions)
     spared = float(chances[is_released].sum())
     released_s = requests["start_s"][is_released].min(initial=loss.start_s)
-    is_immediate = loss.start_s - released_s <= _IMMEDIATE_S
+    is_immediate = loss.start_s - released_s <= IMMEDIATE_S
     if (
         is_immediate
         or loss.series.server == loss.series.service

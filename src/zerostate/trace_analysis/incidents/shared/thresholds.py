@@ -37,7 +37,17 @@ MIN_RISK_RATIO: Final = 3
 """The share of abnormal observations must rise by this much, and by this factor."""
 
 CERTAIN_SHARE: Final = 0.5
-"""A rise of this much needs no ratio, which a high baseline could not reach."""
+"""A majority. A rise of this much needs no ratio, which a high baseline could not reach."""
+
+MOST_SHARE: Final = 0.7
+"""The share of requests that must fit a pattern, such as one host or one table. The others
+are the usual stalls and failures. Half would not do, because a busy host reaches it at times."""
+
+NEARLY_ALL_SHARE: Final = 0.9
+"""The share from which something holds for every request, apart from strays."""
+
+TAIL_QUANTILE: Final = 0.9
+"""The quantile of healthy durations up to which a duration is usual."""
 
 MIN_LASTING_FAILURE_SHARE: Final = 0.005
 """Over minutes, this share of failures uses the budget of a 99.9 % objective five times."""
@@ -53,11 +63,12 @@ HARM_RATIO: Final = 4
 MIN_HARM_S: Final = 0.25
 """A request is harmed if it takes this many times as long as usual, and this much longer, or is
 noticeably slower by `MINOR_RATIO`. A busy host doubles or triples durations.
-Harm that grows by this ratio is a new period."""
+Harm that grows by this ratio is a new period, and its incident has worsened."""
 
 STALL_S: Final = 1.0
 MIN_ADDED_TIME_RATIO: Final = 0.5
-"""Any share of stalled observations matters if they add this much to the usual total time."""
+"""A delay of `STALL_S` is a stall or a timeout, which neither load nor a warm-up excuses.
+Any share of stalled observations matters if they add this much to the usual total time."""
 
 MIN_REJECTED_SHARE: Final = 0.1
 """Clients cause most rejections themselves, so a few more of them mean nothing."""
@@ -79,9 +90,7 @@ MIN_CALL_DELAY_S: Final = 0.005
 """A busy scheduler adds less than this to each call of a loop."""
 
 WARM_UP_S: Final = 60
-MAX_WARM_UP_DELAY_S: Final = 1.0
-"""The time in which a new process may be slow while it fills its caches, and the longest
-delay that this excuses."""
+"""The time in which a new process may be slow while it fills its caches."""
 
 LONG_WAIT_S: Final = 5.0
 """If usual requests last this long, they may be long polls or streams."""
@@ -127,6 +136,9 @@ MAX_REQUEST_S: Final = 300
 
 EXPORT_DELAY_S: Final = 7
 """The wait for new spans, which SDKs export every 5 s by default."""
+
+IMMEDIATE_S: Final = 3
+"""Events within this time of each other are simultaneous, and hardly a coincidence."""
 
 ONSET_S: Final = 20
 """Symptoms of one cause start within this time of each other."""
