@@ -24,7 +24,7 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.search.places import place_of_caller
+from zerostate.trace_analysis.incidents.search.places import affected_place
 from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.search.suspect import (
     Mechanism,
@@ -85,7 +85,8 @@ def saturation(scene: Scene, loss: Loss) -> SuspectedCause | None:
     )
     # A callee on the same host may be what saturates that.
     if any(e.meter.resource in STALLING and not e.meter.is_of_host for e in found):
-        return place_of_caller(scene, loss) or _caller(loss, Mechanism.SATURATION)
+        place = affected_place(scene, loss, "origin")
+        return place or _caller(loss, Mechanism.SATURATION)
     return None
 
 

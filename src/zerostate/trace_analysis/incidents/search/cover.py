@@ -88,8 +88,8 @@ _SOURCES: Final = (
     _Source(_each(callers.network_delay)),
     _Source(_each(callers.exhausted_pool)),
     _Source(_each(callers.more_calls), is_conclusive=True),
-    _Source(_each(places.place_of_callee)),
-    _Source(_each(places.place_of_caller)),
+    _Source(_each(partial(places.affected_place, side="callee"))),
+    _Source(_each(partial(places.affected_place, side="origin"))),
     _Source(callers.stalls),
     _Source(_charged),
 )

@@ -53,19 +53,16 @@ class _Place(NamedTuple):
 
 
 @rule
-def place_of_callee(scene: Scene, loss: Loss) -> SuspectedCause | None:
-    """Blame instances, hosts or zones of the called service if only calls to those are affected."""
-    is_traced = loss.series.signal is Signal.TRANSIT
-    return _place_of(scene.timeline, loss.core, "callee") if is_traced else None
+def affected_place(scene: Scene, loss: Loss, side: str) -> SuspectedCause | None:
+    """Blame instances, hosts or zones of a service if only the requests there are affected.
 
-
-@rule
-def place_of_caller(scene: Scene, loss: Loss) -> SuspectedCause | None:
-    """Blame instances, hosts or zones of a service if only the requests served there are affected."""
+    `side` selects the calling service (``origin``) or the called one (``callee``).
+    """
     timeline, core = scene.timeline, loss.core
-    found = _place_of(timeline, core, "origin")
-    if not found and core.effect is Effect.SLOW and (slowest := _slowest(scene, core)):
-        found = _place_of(timeline, slowest, "origin")
+    found = _place_of(timeline, core, side)
+    is_own_delay = side == "origin" and core.effect is Effect.SLOW
+    if not found and is_own_delay and (slowest := _slowest(scene, core)):
+        found = _place_of(timeline, slowest, side)
     return found and found._replace(symptom=core.main)
 
 
