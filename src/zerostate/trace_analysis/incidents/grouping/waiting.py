@@ -6,6 +6,7 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.grouping.group import Group
+from zerostate.trace_analysis.incidents.impact.load import risen_rates
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, measured
 from zerostate.trace_analysis.incidents.measure.charges import (
     Series,
@@ -15,7 +16,6 @@ from zerostate.trace_analysis.incidents.measure.charges import (
 from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.statistics import (
     median,
-    rate_evidence,
     regression,
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
@@ -26,13 +26,10 @@ from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
     MIN_BASELINE,
-    MIN_EVIDENCE,
     MOST_SHARE,
 )
 
 _MIN_CORRELATION: Final = 0.8
-
-_MIN_LOAD_RATIO: Final = 2
 
 
 def rows_of(
@@ -146,19 +143,10 @@ def concurrency_limit(
         yield Mechanism.CONCURRENCY_LIMIT, found
 
 
-@rule
 def higher_load(
     rows: Array, start_s: float, end_s: float, noun: str
 ) -> Iterator[tuple[Mechanism, Fact]]:
-    """Yield a finding if the rate of requests or messages at least doubled when a fault began."""
-    is_before = rows["start_s"] < start_s - 1
-    before, during = rows[is_before], rows[~is_before & (rows["start_s"] <= end_s)]
-    if min(len(before), len(during)) < MIN_BASELINE:
-        return
-    usual = before["weight"].sum() / max(start_s - 1 - before["start_s"][0], 1)
-    rate = during["weight"].sum() / max(end_s - start_s + 1, 1)
-    lengths_s = end_s - start_s + 1, start_s - before["start_s"][0]
-    # A few sessions double the requests of a rare route by chance.
-    is_certain = rate_evidence((len(during), len(before)), lengths_s) >= MIN_EVIDENCE
-    if is_certain and rate >= _MIN_LOAD_RATIO * usual:
+    """Yield a finding if the rate of requests or messages rose when a fault began."""
+    if rates := risen_rates(rows, start_s, end_s):
+        rate, usual = rates
         yield Mechanism.MORE_LOAD, fact("by_rate", usual=usual, rate=rate, noun=noun)

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.impact.load import risen_rates
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
@@ -51,7 +52,6 @@ _CHAIN_ERRORS: Final = ("chain_unreachable", "not_confirmed")
 DISCONNECTS: Final = ("peer_lost", "peer_unreachable", "request_timeout")
 _LINK_ERRORS: Final = (*DISCONNECTS, "offline", "packet_loss", "task_interrupted")
 
-_MIN_LOAD_RATIO: Final = 1.5
 
 _MIN_LONG_DELAYS: Final = 5
 """One pause of a busy process delays fewer of its calls."""
@@ -183,24 +183,13 @@ def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
     # A large job or a busy requester delays the messages of all peers, but stalls none.
     if not NOTICEABLE_S <= symptom.added_s < STALL_S:
         return symptom.added_s < NOTICEABLE_S
-    is_general = (
-        _delayed_share(timeline, symptom, symptom.series.service) >= CERTAIN_SHARE
-    )
-    return is_general or _is_under_load(timeline, symptom)
-
-
-@rule
-def _is_under_load(timeline: Timeline, symptom: Symptom) -> bool:
-    """Return whether the peers ran tasks at a clearly higher rate during a slowdown than before it."""
+    if _delayed_share(timeline, symptom, symptom.series.service) >= CERTAIN_SHARE:
+        return True
     start_s, last_s = symptom.start_s, symptom.last_s
-    periods_s = (start_s, last_s), (start_s - BASELINE_S, start_s)
-    now, before = (
-        _calls(timeline, each, Signal.OWN, operation=network_tasks.TASK)
-        for each in periods_s
-    )
-    usual_s = start_s - before["start_s"].min(initial=start_s - 1)
-    expected = before["weight"].sum() / usual_s * max(last_s - start_s, 1)
-    return bool(0 < _MIN_LOAD_RATIO * expected <= now["weight"].sum())
+    period_s = start_s - BASELINE_S, last_s
+    tasks = _calls(timeline, period_s, Signal.OWN, operation=network_tasks.TASK)
+    # A few large tasks suffice for such a delay, so their rise need not be significant.
+    return bool(risen_rates(by_start(tasks), start_s, last_s, min_evidence=0))
 
 
 def _delayed_share(timeline: Timeline, symptom: Symptom, hop: str) -> float:

@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.impact.load import risen_rates
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -14,20 +15,16 @@ from zerostate.trace_analysis.incidents.measure.contrast import (
 )
 from zerostate.trace_analysis.incidents.measure.saturation import Periods
 from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
-from zerostate.trace_analysis.incidents.measure.statistics import rate_evidence
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     BASELINE_S,
     CERTAIN_SHARE,
     MIN_BASELINE,
-    MIN_EVIDENCE,
 )
 
 _MAX_REQUESTS: Final = 80
 """Of the affected requests, and of the concurrent others. Half as many are earlier ones."""
-
-_MIN_LOAD_RATIO: Final = 1.5
 
 
 class RequestSample(NamedTuple):
@@ -89,18 +86,14 @@ def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> RequestS
     ]
     rows = by_start(np.concatenate([timeline.rows[:0], *parts]))
     now, before = rows[rows["start_s"] >= start_s], rows[rows["start_s"] < start_s]
-    if min(len(now), len(before)) >= MIN_BASELINE:
-        lengths_s = end_s - start_s + 1, start_s - before["start_s"][0] + 1
-        rate, usual = np.divide(
-            [now["weight"].sum(), before["weight"].sum()], lengths_s
-        )
-        is_certain = rate_evidence((len(now), len(before)), lengths_s) >= MIN_EVIDENCE
-        if is_certain and rate >= _MIN_LOAD_RATIO * usual:
-            rows, requests = _sample(now, rows[:0], before)
-            weights = requests.weights * rows["weight"]
-            weights /= np.where(requests.is_affected, *lengths_s)
-            return RequestSample(rows, requests._replace(weights=weights))
-    return _sample(rows[:0], rows[:0], rows[:0])
+    is_comparable = min(len(now), len(before)) >= MIN_BASELINE
+    if not (is_comparable and risen_rates(rows, start_s, end_s)):
+        return _sample(rows[:0], rows[:0], rows[:0])
+    lengths_s = end_s - start_s + 1, start_s - before["start_s"][0] + 1
+    rows, requests = _sample(now, rows[:0], before)
+    weights = requests.weights * rows["weight"]
+    weights /= np.where(requests.is_affected, *lengths_s)
+    return RequestSample(rows, requests._replace(weights=weights))
 
 
 def longest_sample(timeline: Timeline, service: str, periods: Periods) -> RequestSample:
