@@ -3,9 +3,9 @@
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import Final
 
 import numpy as np
 
@@ -216,15 +216,7 @@ def _is_start_up(timeline: Timeline, change: Change, runs: Array) -> bool:
     return True
 
 
-class _Member(NamedTuple):
-    """The abnormal rows of one series during a change, and its healthy rows before the change."""
-
-    code: int
-    abnormal: Array
-    baseline: Array
-
-
-def _members(timeline: Timeline, change: Change) -> list[_Member]:
+def _members(timeline: Timeline, change: Change) -> list[Symptom]:
     """Return each operation and dependency that a change affects, with its abnormal and healthy rows."""
     track, limits = change.track, dict(change.limits)
     is_whole = track.series.signal is Signal.REQUEST
@@ -246,12 +238,14 @@ def _members(timeline: Timeline, change: Change) -> list[_Member]:
             is_valid & ~is_before & (starts_s <= change.progress.last_s + _SLACK_S)
         )
         if (is_during & is_high).any():
+            abnormal, healthy = rows[is_during & is_high], rows[is_before & ~is_high]
+            series = timeline.series[code]
             members.append(
-                _Member(code, rows[is_during & is_high], rows[is_before & ~is_high])
+                Symptom(code, series, track.effect, abnormal, healthy, change)
             )
             totals.append(float(rows["weight"][is_during].sum()))
     # The other series of a pool have their usual few failures and stalls meanwhile.
-    hits = [float(each.abnormal["weight"].sum()) for each in members]
+    hits = [float(each.rows["weight"].sum()) for each in members]
     return [
         member
         for member, own, total in zip(members, hits, totals, strict=True)
@@ -260,15 +254,13 @@ def _members(timeline: Timeline, change: Change) -> list[_Member]:
 
 
 def _of_subsystem(timeline: Timeline, change: Change) -> Iterator[Symptom]:
-    effect = change.track.effect
-    for code, abnormal, baseline in _members(timeline, change):
+    for member in _members(timeline, change):
+        baseline = member.baseline
         # A call that fails just as often in successful requests is not why they fail.
         is_handled = baseline["has_failed_span"] & ~baseline["has_error"]
         is_usual = len(baseline) >= MIN_AFFECTED and is_handled.mean() >= CERTAIN_SHARE
-        if effect is not Effect.FAILING or not is_usual:
-            yield Symptom(
-                code, timeline.series[code], effect, abnormal, baseline, change
-            )
+        if member.effect is not Effect.FAILING or not is_usual:
+            yield member
 
 
 def _of_requests(timeline: Timeline, change: Change) -> Iterator[Symptom]:
@@ -276,15 +268,14 @@ def _of_requests(timeline: Timeline, change: Change) -> Iterator[Symptom]:
 
     If no single part of their traces does, they are attributed to their own service.
     """
-    effect = change.track.effect
-    for code, abnormal, healthy in _members(timeline, change):
-        series = timeline.series[code]
-        if effect is Effect.SLOW:
+    for member in _members(timeline, change):
+        series, abnormal, healthy = member.series, member.rows, member.baseline
+        if member.effect is Effect.SLOW:
             series = series._replace(signal=Signal.REQUEST)
         located = _located(timeline, change, abnormal, healthy)
         if located and _is_other_route(timeline, located, abnormal, healthy):
             continue
-        yield located or Symptom(code, series, effect, abnormal, healthy, change)
+        yield located or replace(member, series=series)
 
 
 @rule

@@ -2,6 +2,7 @@
 
 import math
 import re
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from sys import getsizeof
 from typing import Final, NamedTuple
@@ -91,13 +92,6 @@ class SampledValue(NamedTuple):
     row: int
     step: str
     value: object
-    origin: Origin
-
-
-class AttributeColumn(NamedTuple):
-    """The values of one attribute in the sampled requests, and a process that recorded it."""
-
-    entries: set[SampledValue]
     origin: Origin
 
 
@@ -277,7 +271,8 @@ def candidates(case: Case, sample: RequestSample) -> Iterator[Candidate]:
     def mask(entries: Collection[SampledValue]) -> Array:
         return np.bincount([e.row for e in entries], minlength=len(is_affected)) > 0
 
-    for key, (entries, origin) in sorted(_columns(case, sample).items()):
+    for key, recorded in sorted(_columns(case, sample).items()):
+        entries, origin = set(recorded), recorded[0].origin
         if len(entries) < MIN_AFFECTED or len({each.value for each in entries}) == 1:
             continue
         has_key = mask(entries)
@@ -355,8 +350,10 @@ def _large(
     return int(limit) if limit.is_integer() else limit, sizes >= limit
 
 
-def _columns(case: Case, sample: RequestSample) -> dict[AttributeKey, AttributeColumn]:
-    columns: dict[AttributeKey, AttributeColumn] = {}
+def _columns(
+    case: Case, sample: RequestSample
+) -> dict[AttributeKey, list[SampledValue]]:
+    columns = defaultdict(list)
     for at, spans in enumerate(case.spans_of(sample.rows)):
         seen: set[Origin] = set()
         for span in spans:
@@ -367,10 +364,7 @@ def _columns(case: Case, sample: RequestSample) -> dict[AttributeKey, AttributeC
             for scope, name, value in _values(
                 span, has_resource=span.origin not in seen
             ):
-                key = AttributeKey(service, scope, name)
-                if key not in columns:
-                    columns[key] = AttributeColumn(set(), span.origin)
-                columns[key].entries.add(
+                columns[AttributeKey(service, scope, name)].append(
                     SampledValue(
                         at, step if scope == "span" else "", value, span.origin
                     )

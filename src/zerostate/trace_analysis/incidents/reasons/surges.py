@@ -1,7 +1,7 @@
 """The route or the value, such as a tenant, whose requests account for a rise in load."""
 
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
 import numpy as np
 
@@ -12,7 +12,6 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
     evidence,
     rate_evidence,
 )
-from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.reasons.attributes import candidates, is_result
 from zerostate.trace_analysis.incidents.reasons.case import Case, of_service, pattern_of
 from zerostate.trace_analysis.incidents.shared.decisions import rule
@@ -82,27 +81,20 @@ def surge(case: Case) -> Iterator[Reason]:
         )
 
 
-class _Demand(NamedTuple):
-    """The requests of a route that occupies its service, with their share of its time now and before."""
-
-    rows: Array
-    share: float
-    usual_share: float
-
-
-def _new_demand(
-    timeline: Timeline, service: str, start_s: float, end_s: float
-) -> _Demand | None:
-    """Return the route that was called far more often, and took most of a service's time.
+@rule
+def expensive_route(case: Case) -> Iterator[Reason]:
+    """Yield the route that was called far more often, and took most of a service's time.
 
     A route that only became slower may be a victim itself.
     """
+    timeline, service = case.timeline, case.service
+    start_s, end_s = case.periods.during_s
     rows = timeline.served({service}, -np.inf, end_s)
     rows = rows[~(rows["is_open_ended"] | rows["is_orphan"] | np.isnan(rows["time_s"]))]
     is_during = rows["start_s"] + rows["request_time_s"] >= start_s
     during, before = rows[is_during], rows[~is_during]
     if min(len(during), len(before)) < MIN_BASELINE:
-        return None
+        return
     busy_s, usual_s = (
         np.bincount(
             e["series"], e["request_time_s"] * e["weight"], len(timeline.series)
@@ -112,7 +104,7 @@ def _new_demand(
     code = int(busy_s.argmax())
     own = during[during["series"] == code]
     if len(own) < MIN_AFFECTED or not (busy_s.any() and usual_s.any()):
-        return None
+        return
     # Against the other requests, so that a burst of all traffic singles out no route.
     counts = len(own), int(np.count_nonzero(before["series"] == code))
     totals = len(during), len(before)
@@ -130,29 +122,19 @@ def _new_demand(
         and busy_s[code] >= _MIN_BUSY_RATIO * (end_s - start_s)
         and own["start_s"][0] <= start_s + ONSET_S
     )
-    return (
-        _Demand(own, share, usual_share) if is_more_frequent and is_occupying else None
-    )
-
-
-@rule
-def expensive_route(case: Case) -> Iterator[Reason]:
-    timeline, service = case.timeline, case.service
-    demand = _new_demand(timeline, service, *case.periods.during_s)
-    if not demand:
+    if not (is_more_frequent and is_occupying):
         return
-    rows = demand.rows
-    operation = timeline.series[rows["series"][0]].operation
-    served = of_service(timeline.origins[rows["origin"][0]])
+    operation = timeline.series[code].operation
+    served = of_service(timeline.origins[own["origin"][0]])
     yield Reason(
         "route",
         fact("route", operation=operation, service=service),
         fact(
             "route_time",
-            count=len(rows),
-            share=demand.share,
-            usual=demand.usual_share,
-            is_sampled=rows["weight"].max() > 1,
+            count=len(own),
+            share=share,
+            usual=usual_share,
+            is_sampled=own["weight"].max() > 1,
         ),
         Query("traces", f"{{ {served} && name =~ {pattern_of(operation)} }}"),
     )
