@@ -3,14 +3,14 @@
 from hypothesis import example, given, seed
 from hypothesis import strategies as st
 
-from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.impact.sentences import summary_of
 
 _HARM = "About 1,000,000 requests failed, and 1,000,000 were slow. "
 
 
 def _reason(text, *, is_stated=False):
-    return Reason("log", text, "3 of 4", Query("logs", ""), is_stated)
+    return Reason("log", text, "3 of 4", EvidenceQuery("logs", ""), is_stated)
 
 
 texts = st.builds(

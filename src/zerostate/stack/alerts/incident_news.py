@@ -35,8 +35,8 @@ from zerostate.stack.store import Reader
 from zerostate.trace_analysis.incidents.lifecycle.rounds import (
     SETTLE_S,
     UPDATES,
+    IncidentRecord,
     Kind,
-    Record,
 )
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.service_directory import ServiceDirectory
@@ -117,7 +117,7 @@ class IncidentNews:
 
     async def _current(
         self, before: Alerts, check: Check
-    ) -> dict[str, tuple[Record, Incident | None]]:
+    ) -> dict[str, tuple[IncidentRecord, Incident | None]]:
         """Return the incidents that are tracked or recent, by the id under which they are."""
         evaluator = self._finder.evaluator
         # The first round loads the stored incidents.
@@ -164,7 +164,7 @@ class IncidentNews:
         self,
         key: str,
         tracked: Alert | None,
-        current: tuple[Record, Incident],
+        current: tuple[IncidentRecord, Incident],
         check: Check,
     ) -> Alert | None:
         """Report an incident that has opened, unless its end has been reported already."""
@@ -193,7 +193,11 @@ class IncidentNews:
         return alert
 
     async def _follow(
-        self, key: str, tracked: Alert, current: tuple[Record, Incident], check: Check
+        self,
+        key: str,
+        tracked: Alert,
+        current: tuple[IncidentRecord, Incident],
+        check: Check,
     ) -> Alert:
         """Report the transitions of an incident whose alert is firing."""
         (record, incident), now_ns = current, check.now_ns
@@ -256,14 +260,16 @@ class IncidentNews:
         return pending(labels, text, now_ns, now_ns)
 
 
-def _unreported(record: Record, alert: Alert, kinds: Sequence[Kind]) -> Kind | None:
+def _unreported(
+    record: IncidentRecord, alert: Alert, kinds: Sequence[Kind]
+) -> Kind | None:
     """Return the first of the kinds that a transition since the last notification has."""
     sequence = int(alert.reported.get("sequence", 0))
     new = {each.kind for each in record.transitions if each.sequence > sequence}
     return next((each for each in kinds if each in new), None)
 
 
-def _up_to(alert: Alert, record: Record) -> Alert:
+def _up_to(alert: Alert, record: IncidentRecord) -> Alert:
     sequence = max((each.sequence for each in record.transitions), default=0)
     return replace(alert, reported={"sequence": str(sequence)})
 

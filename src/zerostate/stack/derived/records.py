@@ -339,7 +339,7 @@ PARTS: Final[dict[type, type]] = {
     Origin: _Origin,
     Fact: _Fact,
     detector.Progress: _Progress,
-    detector.Query: _Query,
+    detector.EvidenceQuery: _Query,
     detector.Reason: _Reason,
     episode.Cause: _Cause,
     OperationImpact: _Impact,

@@ -8,7 +8,7 @@ from zerostate.stack.incidents.schemas import Acknowledgement
 from zerostate.stack.triage.store import Section, TriageEntry, TriageStore
 from zerostate.trace_analysis.incidents.detector.records import Status
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
-from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
+from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord, Kind
 from zerostate.units import NS_PER_S
 
 OPEN: Final = (Status.ONGOING, Status.NO_DATA)
@@ -25,7 +25,7 @@ class Acknowledgements:
         store: TriageStore,
         clock: Clock,
         resolve: Callable[[str], Incident | None],
-        record: Callable[[str], Record | None],
+        record: Callable[[str], IncidentRecord | None],
     ) -> None:
         """`resolve` and `record` return the incident to which an id leads, and its lifecycle."""
         self._record = record

@@ -12,7 +12,7 @@ from zerostate.trace_analysis.incidents.episodes.episode import Example
 from zerostate.trace_analysis.incidents.grouping.affected import OperationImpact
 from zerostate.trace_analysis.incidents.lifecycle import stalls
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
-from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
+from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 from zerostate.trace_analysis.incidents.wording.brief import Line, brief_of
 from zerostate.trace_analysis.incidents.wording.narration import narrate
@@ -169,7 +169,7 @@ def held_change_json(change: Change, hold: Hold, now_s: float) -> schemas.Hold:
     return hold_json(hold, change.track, (change.start_s, end_s), is_active)
 
 
-def transitions_json(record: Record) -> schemas.Transitions:
+def transitions_json(record: IncidentRecord) -> schemas.Transitions:
     return {
         "id": record.id,
         "aliases": list(record.aliases),

@@ -42,7 +42,7 @@ from zerostate.trace_analysis.incidents.lifecycle.remainders import (
     unexplained,
     with_bypass,
 )
-from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
+from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
@@ -178,7 +178,7 @@ class StoredExplanations:
         self,
         changes: Sequence[Change],
         witnessed_s: Mapping[str, float],
-        records: Collection[Record],
+        records: Collection[IncidentRecord],
         now_s: float,
     ) -> Outcome:
         """Explain the changes that have no hold."""

@@ -37,7 +37,7 @@ from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.holds import spans_missing
 from zerostate.trace_analysis.incidents.holds.situation import PAST_S
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident, short_hash
-from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
+from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord, Kind
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.facts import listed
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -256,7 +256,7 @@ class IncidentListing:
         found = self.evaluator.results.incidents if record else ()
         return next((e for e in found if record and e[0].id == record.id), None)
 
-    def record(self, incident_id: str) -> Record | None:
+    def record(self, incident_id: str) -> IncidentRecord | None:
         """Return the stored record of an incident by its id or an alias, without awaiting evaluation."""
         results = self.evaluator.results
         record = results.records.get(incident_id)

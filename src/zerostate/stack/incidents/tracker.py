@@ -16,7 +16,11 @@ from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.lifecycle import stalls
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
-from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record, Round
+from zerostate.trace_analysis.incidents.lifecycle.rounds import (
+    IncidentRecord,
+    Kind,
+    Round,
+)
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 
 
@@ -34,7 +38,7 @@ class Results:
     """
 
     incidents: Sequence[tuple[Incident, Chart]] = ()
-    records: Mapping[str, Record] = field(default_factory=dict)
+    records: Mapping[str, IncidentRecord] = field(default_factory=dict)
     holds: Sequence[tuple[Change, Hold]] = ()
     changes: Collection[Change] = ()
     accounted: Collection[str] = ()
@@ -58,7 +62,7 @@ class IncidentTracker:
         self._problems = problems
         self.holds = StoredHolds(database, sources, summariser, problems)
         self.explanations = StoredExplanations(database, sources, summariser, problems)
-        self.results = Results(records=database.records("incidents", Record))
+        self.results = Results(records=database.records("incidents", IncidentRecord))
         self.is_explained = False
         """Whether the explanations can change only with the changes or their holds."""
 
@@ -159,6 +163,6 @@ class IncidentTracker:
         incidents = list(zip(named, charts, strict=True))
         self.results = replace(results, incidents=incidents, records=lifecycle.records)
 
-    def _save(self, records: dict[str, Record]) -> None:
+    def _save(self, records: dict[str, IncidentRecord]) -> None:
         self._database.update_records("incidents", dict(self.results.records), records)
         self.results = replace(self.results, records=records)

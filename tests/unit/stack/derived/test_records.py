@@ -20,7 +20,7 @@ from zerostate.stack.incidents.stored_holds import HoldRecord
 from zerostate.stack.incidents.surveys import _Survey
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.detector.replay import Position
-from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
+from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
 from zerostate.trace_analysis.incidents.measure.summaries import CELL, MESSAGE
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.templates import TEMPLATES
@@ -31,7 +31,7 @@ CLASSES = {
     "episodes": _Explained,
     "charts": _Charted,
     "holds": HoldRecord,
-    "incidents": Record,
+    "incidents": IncidentRecord,
     "position": Position,
     "surveys": _Survey,
     "witnesses": float,
@@ -162,8 +162,10 @@ def test_released_rows_are_read_and_written_without_loss(directory, tmp_path):
 
 
 def test_incident_without_reported_failures_is_read():
-    record = Record(id="a", start_s=1, end_s=2)
+    record = IncidentRecord(id="a", start_s=1, end_s=2)
     row = records.unpack(records.encode_record("incidents", record), dict)
     del row["reported_failures"]
 
-    assert records.decode_record("incidents", records.pack(row), Record) == record
+    assert (
+        records.decode_record("incidents", records.pack(row), IncidentRecord) == record
+    )

@@ -29,7 +29,7 @@ class Status(StrEnum):
     NO_DATA = "no_data"
 
 
-class Query(NamedTuple):
+class EvidenceQuery(NamedTuple):
     """A search of ``traces``, ``logs`` or ``metrics``: TraceQL, words or a metric's name.
 
     Attributes:
@@ -73,7 +73,7 @@ class Reason(NamedTuple):
     kind: str
     claim: Statement
     proof: Statement
-    query: Query
+    query: EvidenceQuery
     is_stated: bool = False
     cause: str = ""
 

@@ -24,7 +24,7 @@ from zerostate.trace_analysis.incidents.grouping.affected import (
     OperationImpact,
     path_to_entry,
 )
-from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
+from zerostate.trace_analysis.incidents.grouping.group import FaultGroup, consumers
 from zerostate.trace_analysis.incidents.grouping.groups import groups_of
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact import network_faults
@@ -212,7 +212,9 @@ def explain_symptoms(
     return pairs
 
 
-def _case(timeline: Timeline, group: Group, meters: Meters, affected: Affected) -> Case:
+def _case(
+    timeline: Timeline, group: FaultGroup, meters: Meters, affected: Affected
+) -> Case:
     suspect, own = group.main, group.symptoms
     return Case(
         timeline=timeline,
@@ -224,11 +226,11 @@ def _case(timeline: Timeline, group: Group, meters: Meters, affected: Affected) 
     )
 
 
-def _symptoms_of(group: Group) -> list[Symptom]:
+def _symptoms_of(group: FaultGroup) -> list[Symptom]:
     return [each for member in group.with_explained() for each in member.symptoms]
 
 
-def _fault(timeline: Timeline, group: Group, main: Symptom) -> Fault:
+def _fault(timeline: Timeline, group: FaultGroup, main: Symptom) -> Fault:
     own = _symptoms_of(group)
     timed = _dating(own, main)
     # A backlog builds up from nothing, whereas other delays may follow the usual noise.
@@ -258,7 +260,7 @@ def _with_messages(timeline: Timeline, fault: Fault, affected: Affected) -> Affe
 
 def _episode(
     timeline: Timeline,
-    group: Group,
+    group: FaultGroup,
     explanation: Explanation,
     fault: Fault,
     found: Sequence[Symptom],
@@ -387,13 +389,15 @@ def kind_of(timeline: Timeline, name: str, series: Series) -> str:
     return "dependency" if is_dependency or name not in timeline.services else "service"
 
 
-def _shared_kind(group: Group) -> str:
+def _shared_kind(group: FaultGroup) -> str:
     """Return ``host`` or ``zone`` if a fault is blamed on one that several services share, or else ''."""
     places = (each for each in group.suspects if each.value == each.server)
     return next((str(each.mechanism) for each in places), "")
 
 
-def _causes(timeline: Timeline, group: Group, explanation: Explanation) -> list[Cause]:
+def _causes(
+    timeline: Timeline, group: FaultGroup, explanation: Explanation
+) -> list[Cause]:
     """Return the candidate causes of a fault, most likely first.
 
     The blamed service or dependency is followed by the callee or consumers at which the problem

@@ -4,7 +4,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
+from zerostate.trace_analysis.incidents.grouping.group import FaultGroup, consumers
 from zerostate.trace_analysis.incidents.grouping.waiting import (
     concurrency_limit,
     higher_load,
@@ -79,7 +79,7 @@ class Explanation(NamedTuple):
     evidence: Statement = ""
 
 
-def explain(timeline: Timeline, group: Group) -> Explanation:
+def explain(timeline: Timeline, group: FaultGroup) -> Explanation:
     main = group.main.symptom
     if is_of_network(timeline, main):
         effects = [each for member in group.explained for each in member.symptoms]
@@ -90,7 +90,7 @@ def explain(timeline: Timeline, group: Group) -> Explanation:
     return _explain_service(timeline, group)
 
 
-def _explain_service(timeline: Timeline, group: Group) -> Explanation:
+def _explain_service(timeline: Timeline, group: FaultGroup) -> Explanation:
     main, server, mechanism, *_ = group.main
     if main.series.signal is Signal.QUEUE:
         return _queue(timeline, group, main)
@@ -125,7 +125,7 @@ def _explain_service(timeline: Timeline, group: Group) -> Explanation:
 
 
 def _of_mechanism(
-    timeline: Timeline, group: Group, mechanism: Mechanism
+    timeline: Timeline, group: FaultGroup, mechanism: Mechanism
 ) -> Explanation:
     """Return the summary's parts for a fault whose mechanism, such as a deployment, is known."""
     main, server, _, values, *_ = group.main
@@ -226,7 +226,7 @@ def describe_silence(main: Symptom, *, has_strays: bool = False) -> Fact:
     return fact("no_work" if is_worker else "no_requests", has_strays=has_strays)
 
 
-def _silence(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
+def _silence(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanation:
     changes = [each.change for each in group.symptoms if each.change]
     strays = timeline.served({main.series.service}, main.start_s + 1, main.last_s - 1)
     strays = strays[~strays["is_background"]]
@@ -272,7 +272,7 @@ def _whole(rows: Array) -> Array:
     return by_start(rows)
 
 
-def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
+def _queue(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanation:
     series, names = main.series, consumers(timeline, main)
     start_s, end_s = group.start_s, group.end_s
     starts_s = [
@@ -330,7 +330,7 @@ def _queue(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
     )
 
 
-def _pool(timeline: Timeline, group: Group, main: Symptom) -> Explanation:
+def _pool(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanation:
     """Describe an exhausted connection pool, and name the operation that held the connections."""
     series, start_s, end_s = main.series, group.start_s, group.end_s
     rows = rows_of(

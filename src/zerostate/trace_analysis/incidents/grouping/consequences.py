@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Sequence
 
-from zerostate.trace_analysis.incidents.grouping.group import Group, consumers
+from zerostate.trace_analysis.incidents.grouping.group import FaultGroup, consumers
 from zerostate.trace_analysis.incidents.impact.losses import is_similar
 from zerostate.trace_analysis.incidents.impact.network_faults import (
     is_of_network,
@@ -27,14 +27,16 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 )
 
 
-def attach_consequences(timeline: Timeline, groups: Sequence[Group]) -> list[Group]:
+def attach_consequences(
+    timeline: Timeline, groups: Sequence[FaultGroup]
+) -> list[FaultGroup]:
     """Nest each group of affected requests under the one that caused it, and return the root causes."""
     callers = defaultdict(set)
     for series in timeline.series:
         if series.signal is Signal.TRANSIT:
             callers[series.subsystem].add(series.service)
 
-    def waiting_for(group: Group) -> set[str]:
+    def waiting_for(group: FaultGroup) -> set[str]:
         services = [each.series.service for each in group.symptoms] + [group.server]
         for service in services:
             services += callers[service].difference(services)
@@ -62,7 +64,7 @@ def attach_consequences(timeline: Timeline, groups: Sequence[Group]) -> list[Gro
     return tops
 
 
-def _uncertainty_s(group: Group) -> float:
+def _uncertainty_s(group: FaultGroup) -> float:
     """Return how uncertain the start of an outage is, if it shows only as missing requests, or else 0.
 
     Such an outage is dated by the last request, which in a quiet service may be long before it.
@@ -73,7 +75,7 @@ def _uncertainty_s(group: Group) -> float:
 
 @rule
 def _explains(
-    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+    timeline: Timeline, cause: FaultGroup, group: FaultGroup, waiting: set[str]
 ) -> bool:
     """Return whether the slow, failed or missing requests in `group` result from the fault `cause`.
 
@@ -96,7 +98,7 @@ def _explains(
 
 
 @rule
-def _is_recovery(cause: Group, group: Group) -> bool:
+def _is_recovery(cause: FaultGroup, group: FaultGroup) -> bool:
     """Return whether `group` is only a slowdown that accompanies a worse fault of its subsystem.
 
     For example, a database is slow for a moment after an outage.
@@ -109,7 +111,7 @@ def _is_recovery(cause: Group, group: Group) -> bool:
 
 @rule
 def _is_side_effect(
-    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+    timeline: Timeline, cause: FaultGroup, group: FaultGroup, waiting: set[str]
 ) -> bool:
     """Return whether `group` is a side effect of `cause`, spread by calls or by a shared process."""
     loss, lag_s = group.loss, group.start_s - cause.start_s
@@ -161,7 +163,7 @@ def _is_side_effect(
 
 
 def _explains_peer(
-    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+    timeline: Timeline, cause: FaultGroup, group: FaultGroup, waiting: set[str]
 ) -> bool:
     """Return whether the fault `cause` explains slow or failed calls in the task network.
 
@@ -182,7 +184,7 @@ def _explains_peer(
 
 
 def _explains_backlog(
-    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+    timeline: Timeline, cause: FaultGroup, group: FaultGroup, waiting: set[str]
 ) -> bool:
     first = group.symptoms[0]
     if cause.is_silence or cause.symptoms[0].series.signal is Signal.QUEUE:
@@ -200,7 +202,7 @@ def _explains_backlog(
 
 @rule
 def _explains_silence(
-    timeline: Timeline, cause: Group, group: Group, waiting: set[str]
+    timeline: Timeline, cause: FaultGroup, group: FaultGroup, waiting: set[str]
 ) -> bool:
     """Return whether the fault `cause` explains why the service of `group` has no requests."""
     if cause.is_silence:
@@ -239,7 +241,7 @@ def _connected(timeline: Timeline, names: set[str]) -> set[str]:
 
 
 @rule
-def _stopped_together(cause: Group, group: Group) -> bool:
+def _stopped_together(cause: FaultGroup, group: FaultGroup) -> bool:
     """Return whether two services stopped at about the same time, and `cause` is the busier one."""
     gaps_s = [
         (min(s.change.usual_gap_s for s in each.symptoms if s.change), each.server)

@@ -30,7 +30,7 @@ _CALL_OVERHEAD_RATIO: Final = 5
 
 
 @dataclass
-class Group:
+class FaultGroup:
     """The affected requests of one fault, by route, each with the service or dependency to blame.
 
     `periods` numbers the stretches of time in which they occur, and `explained` has the groups
@@ -39,7 +39,7 @@ class Group:
 
     suspects: list[SuspectedCause]
     periods: set[int]
-    explained: list["Group"] = field(default_factory=list)
+    explained: list["FaultGroup"] = field(default_factory=list)
     hold_rule: str = ""
 
     def __post_init__(self) -> None:
@@ -123,14 +123,14 @@ class Group:
     def is_silence(self) -> bool:
         return all(each.effect is Effect.SILENT for each in self.symptoms)
 
-    def is_beside(self, other: "Group") -> bool:
+    def is_beside(self, other: "FaultGroup") -> bool:
         """Return whether this fault starts amid `other`, in different operations of the same services."""
         own, others = ({e.series[1:3] for e in each.symptoms} for each in (self, other))
         is_same_service = {name for name, _ in own} == {name for name, _ in others}
         is_amid = other.start_s + AFTERMATH_S < self.start_s < other.end_s - QUIET_S
         return is_same_service and is_amid and own.isdisjoint(others)
 
-    def is_within(self, cause: "Group") -> bool:
+    def is_within(self, cause: "FaultGroup") -> bool:
         """Return whether this fault lies within the time of `cause`, plus a time for recovery."""
         return (
             self.start_s >= cause.start_s - ONSET_S
@@ -140,7 +140,7 @@ class Group:
     def has(self, mechanism: Mechanism) -> bool:
         return any(each.mechanism is mechanism for each in self.suspects)
 
-    def with_explained(self) -> list["Group"]:
+    def with_explained(self) -> list["FaultGroup"]:
         return [self, *(g for each in self.explained for g in each.with_explained())]
 
 

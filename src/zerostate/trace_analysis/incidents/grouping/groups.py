@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from zerostate.trace_analysis.incidents.grouping.consequences import attach_consequences
-from zerostate.trace_analysis.incidents.grouping.group import Group
+from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.grouping.harmless import hold_rule_of
 from zerostate.trace_analysis.incidents.grouping.periods import (
     cut_into_periods,
@@ -39,7 +39,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 
 def groups_of(
     timeline: Timeline, symptoms: Sequence[Symptom], meters: Meters
-) -> list[Group]:
+) -> list[FaultGroup]:
     """Group an environment's affected requests by fault, with consequences nested under root causes."""
     ordered = sorted(symptoms, key=lambda each: (each.start_s, each.code, each.effect))
     periods = {
@@ -55,11 +55,11 @@ def groups_of(
     return sorted(groups, key=lambda group: (group.start_s, group.server))
 
 
-def _group_of(loss: Loss, suspect: SuspectedCause, period: int) -> Group:
+def _group_of(loss: Loss, suspect: SuspectedCause, period: int) -> FaultGroup:
     symptoms = loss.symptoms
     if _is_fluctuation(loss, suspect):
         symptoms = [replace(each, is_minor=True) for each in symptoms]
-    return Group([_of_symptom(suspect, each) for each in symptoms], {period})
+    return FaultGroup([_of_symptom(suspect, each) for each in symptoms], {period})
 
 
 @rule
@@ -87,12 +87,12 @@ def _by_cause(
     timeline: Timeline,
     suspects: Mapping[Loss, SuspectedCause],
     periods: Mapping[Loss, int],
-) -> list[Group]:
+) -> list[FaultGroup]:
     """Merge the sets of slow or failed requests that have the same cause and show the same fault.
 
     A set that fits several groups joins the most severe one.
     """
-    by_server = defaultdict[str, list[Group]](list)
+    by_server = defaultdict[str, list[FaultGroup]](list)
     singles = [
         _group_of(loss, suspect, periods[loss]) for loss, suspect in suspects.items()
     ]
@@ -102,7 +102,7 @@ def _by_cause(
         groups = by_server[new.server]
         for at, group in enumerate(groups):
             if _is_same_fault(timeline, group, new):
-                groups[at] = Group(
+                groups[at] = FaultGroup(
                     group.suspects + new.suspects, group.periods | new.periods
                 )
                 break
@@ -112,7 +112,7 @@ def _by_cause(
 
 
 @rule
-def _is_same_fault(timeline: Timeline, group: Group, new: Group) -> bool:
+def _is_same_fault(timeline: Timeline, group: FaultGroup, new: FaultGroup) -> bool:
     """Return whether two groups of requests that blame the same service or dependency are one fault."""
     first, second = sorted((group, new), key=lambda each: each.start_s)
     is_one_period = not group.periods.isdisjoint(new.periods)
@@ -151,7 +151,7 @@ def _is_same_fault(timeline: Timeline, group: Group, new: Group) -> bool:
     return is_escalation if first.loss.effect in DELAYS else has_same_error
 
 
-def _outlasts_failures(slowdown: Group, other: Group) -> bool:
+def _outlasts_failures(slowdown: FaultGroup, other: FaultGroup) -> bool:
     """Return whether a slowdown goes on for too long after failures to be their recovery."""
     failures = Loss([each for each in other.symptoms if each.effect in FAILURES])
     if not (slowdown.loss.is_delay and failures.symptoms):

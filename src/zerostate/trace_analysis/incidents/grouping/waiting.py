@@ -5,7 +5,7 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.grouping.group import Group
+from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.impact.load import risen_rates
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, measured
 from zerostate.trace_analysis.incidents.measure.charges import (
@@ -58,7 +58,7 @@ def rows_in_flight(rows: Array) -> Array:
 
 @rule
 def reasons_for_waits(
-    timeline: Timeline, group: Group, main: Symptom
+    timeline: Timeline, group: FaultGroup, main: Symptom
 ) -> Iterator[tuple[Mechanism, Fact]]:
     """Yield the mechanisms that make requests wait, most specific first."""
     series, start_s = main.series, group.start_s

@@ -14,7 +14,7 @@ from zerostate.trace_analysis.incidents.lifecycle.incident import (
     Incident,
     short_hash,
 )
-from zerostate.trace_analysis.incidents.lifecycle.rounds import Kind, Record
+from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord, Kind
 from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES, Effect
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism
@@ -39,7 +39,7 @@ def assemble(
     changes: Mapping[str, Change],
     witnessed_s: Mapping[str, float],
     latest: Iterable[Episode],
-    records: Iterable[Record],
+    records: Iterable[IncidentRecord],
 ) -> list[Incident]:
     """Merge the occurrences of each fault into an incident.
 

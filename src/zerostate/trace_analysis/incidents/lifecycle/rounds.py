@@ -1,6 +1,6 @@
 """The lifecycle of incidents: the only code that opens, merges, splits and closes them.
 
-Each run of the evaluation assembles the incidents from scratch. A stored `Record` gives each a
+Each run of the evaluation assembles the incidents from scratch. A stored `IncidentRecord` gives each a
 lasting id, and keeps the transitions from which notifications are sent.
 """
 
@@ -83,7 +83,7 @@ class Transition(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Record:
+class IncidentRecord:
     """The identity and the history of an incident. Only `last_seen` has text from telemetry.
 
     Attributes:
@@ -133,7 +133,7 @@ class Round:
     """
 
     def __init__(
-        self, records: Mapping[str, Record], now_s: float, *, is_current: bool
+        self, records: Mapping[str, IncidentRecord], now_s: float, *, is_current: bool
     ) -> None:
         self._old, self._now_s, self._is_current = records, now_s, is_current
         sequences = (e.transitions[-1].sequence for e in records.values() if e.state)
@@ -193,12 +193,12 @@ class Round:
                 owners[found] = survivor.id
         return owners
 
-    def _merge(self, merged: Record, survivor: Record) -> None:
+    def _merge(self, merged: IncidentRecord, survivor: IncidentRecord) -> None:
         self.records[merged.id] = self._transition(merged, Kind.MERGED, survivor.id)
         aliases = (*survivor.aliases, merged.id, *merged.aliases)
         self.records[survivor.id] = replace(survivor, aliases=aliases[-_MAX_ALIASES:])
 
-    def _new(self, incident: Incident, key: str) -> Record:
+    def _new(self, incident: Incident, key: str) -> IncidentRecord:
         old = self.records.get(key)
         if old and old.state is Kind.MERGED:
             return replace(old, origin=old.transitions[-1].detail)
@@ -208,11 +208,11 @@ class Round:
             for each in self._old.values()
             if each.is_open and _overlaps(each, incident) and tracks & set(each.marks)
         )
-        return Record(
+        return IncidentRecord(
             id=_unused(key, self.records), start_s=0, end_s=0, origin=next(origins, "")
         )
 
-    def _advanced(self, record: Record, incident: Incident) -> Record:
+    def _advanced(self, record: IncidentRecord, incident: Incident) -> IncidentRecord:
         status = incident.status(self._now_s)
         is_over = (
             status is not Status.ONGOING
@@ -247,7 +247,7 @@ class Round:
             return self._awaiting(record, None)
         return self._updated(record, incident)
 
-    def _updated(self, record: Record, incident: Incident) -> Record:
+    def _updated(self, record: IncidentRecord, incident: Incident) -> IncidentRecord:
         now, reported = incident.severity, record.reported
         # The first figures of a fault include the time in which it built up.
         is_young = self._now_s < record.transitions[-1].at_s + SETTLE_S
@@ -273,7 +273,7 @@ class Round:
             topics=tuple(dict.fromkeys([*record.topics, incident.topic])),
         )
 
-    def _relieved(self, record: Record, now: Severity) -> Record:
+    def _relieved(self, record: IncidentRecord, now: Severity) -> IncidentRecord:
         """Lower the recorded severity after a lasting improvement, so that a relapse is notified."""
         if not _worsening(now, record.reported):
             return replace(record, relieved_s=0)
@@ -289,7 +289,9 @@ class Round:
         failures = 0 if record.reported.is_failing else record.reported_failures
         return replace(record, reported=now, reported_failures=failures, relieved_s=0)
 
-    def _missing(self, record: Record, incident: Incident | None) -> Record:
+    def _missing(
+        self, record: IncidentRecord, incident: Incident | None
+    ) -> IncidentRecord:
         if incident:
             main = replace(incident.main, start_s=record.start_s, end_s=record.end_s)
             record = replace(record, last_seen=main)
@@ -297,18 +299,18 @@ class Round:
         is_due = self._is_current and (not record.is_open or self._has_waited(record))
         return self._transition(record, Kind.WITHDRAWN) if is_due else record
 
-    def _awaiting(self, record: Record, kind: Kind | None) -> Record:
+    def _awaiting(self, record: IncidentRecord, kind: Kind | None) -> IncidentRecord:
         if kind is record.due:
             return record
         return replace(record, due=kind, due_s=self._now_s)
 
-    def _has_waited(self, record: Record) -> bool:
+    def _has_waited(self, record: IncidentRecord) -> bool:
         return bool(record.due and self._now_s - record.due_s >= _WAITS_S[record.due])
 
     @rule
     def _transition(
-        self, record: Record, kind: Kind, detail: str = "", at_s: float = 0
-    ) -> Record:
+        self, record: IncidentRecord, kind: Kind, detail: str = "", at_s: float = 0
+    ) -> IncidentRecord:
         self._sequence += 1
         new = Transition(self._sequence, kind, at_s or self._now_s, detail)
         transitions = (*record.transitions, new)[-_MAX_TRANSITIONS:]
@@ -344,7 +346,7 @@ def _worsening(reported: Severity, now: Severity) -> Kind | None:
     return Kind.WORSENED if has_more_failures or is_slower else None
 
 
-def _has_same_failures(record: Record, incident: Incident) -> bool:
+def _has_same_failures(record: IncidentRecord, incident: Incident) -> bool:
     """Return whether a slowdown was reclassified as failing with hardly any new failures."""
     reported, failed = record.reported_failures, incident.requests[1]
     is_same = 0 < reported <= failed < reported + MIN_AFFECTED
@@ -365,7 +367,7 @@ def _marks(incident: Incident) -> tuple[str, ...]:
     return short_hash(incident.main.environment, incident.main.subsystem), *tracks
 
 
-def _seen(record: Record, incident: Incident, key: str) -> Record:
+def _seen(record: IncidentRecord, incident: Incident, key: str) -> IncidentRecord:
     """Update the times, ids and hashes by which a stored record recognises its incident."""
     period_s = incident.start_s, incident.end_s
     is_known = key == record.id or key in record.aliases
@@ -382,32 +384,32 @@ def _seen(record: Record, incident: Incident, key: str) -> Record:
     )
 
 
-def _overlaps(record: Record, incident: Incident) -> bool:
+def _overlaps(record: IncidentRecord, incident: Incident) -> bool:
     return (
         incident.start_s - AFTERMATH_S <= record.end_s
         and record.start_s - AFTERMATH_S <= incident.end_s
     )
 
 
-def _starts_with(record: Record, incident: Incident) -> bool:
+def _starts_with(record: IncidentRecord, incident: Incident) -> bool:
     """Return whether an incident matches the subsystem and the start time in a stored record."""
     mark = short_hash(incident.main.environment, incident.main.subsystem)
     return abs(incident.start_s - record.start_s) <= ONSET_S and mark in record.marks
 
 
-def _starts_later(incident: Incident, record: Record) -> bool:
+def _starts_later(incident: Incident, record: IncidentRecord) -> bool:
     return incident.start_s > record.start_s + AFTERMATH_S
 
 
 def _is_namesake(
-    record: Record, incident: Incident, incidents: Sequence[Incident]
+    record: IncidentRecord, incident: Incident, incidents: Sequence[Incident]
 ) -> bool:
     """Return whether an incident's id merely collides with a record that belongs to another one."""
     has_other_start = abs(incident.start_s - record.start_s) > ONSET_S
     return has_other_start and any(_starts_with(record, each) for each in incidents)
 
 
-def _seniority(record: Record) -> tuple[bool, bool, float, str]:
+def _seniority(record: IncidentRecord) -> tuple[bool, bool, float, str]:
     """Return the sort key that decides which of two merged records survives.
 
     Open records come first, then those that were announced before, then the oldest.
@@ -415,7 +417,7 @@ def _seniority(record: Record) -> tuple[bool, bool, float, str]:
     return not record.is_open, not record.state, record.start_s, record.id
 
 
-def _successor(record: Record, incidents: Sequence[Incident]) -> int | None:
+def _successor(record: IncidentRecord, incidents: Sequence[Incident]) -> int | None:
     """Return the index of the incident that best continues a record whose id no longer matches.
 
     The same cause and start are preferred, and then the most shared anomalies. Return None

@@ -11,7 +11,7 @@ import numpy as np
 
 from zerostate._base.caches import memoise
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.contrast import (
     MIN_CONFINEMENT_EVIDENCE,
@@ -381,7 +381,7 @@ def _flag(attributes: Mapping[str, object]) -> tuple[str, str, object] | None:
     return (flag, key, result) if flag and result is not None else None
 
 
-def _log_query(case: Case, candidate: Candidate) -> Query | None:
+def _log_query(case: Case, candidate: Candidate) -> EvidenceQuery | None:
     """Return the search for the evaluations of a flag, if they are log records."""
     spans = (span for each in case.spans.values() for span in each)
     for flag in filter(None, (_flag(e) for span in spans for e in span.logged_flags)):
@@ -389,7 +389,7 @@ def _log_query(case: Case, candidate: Candidate) -> Query | None:
         if candidate.key[1:] == ("flag", name) and result in candidate.values:
             text = result if isinstance(result, str) else literal(result)
             tags = attribute_filter({conventions.FLAG_KEY: name, key: text})
-            return Query(
+            return EvidenceQuery(
                 "logs", "", candidate.origin.name, parameters=(("attributes", tags),)
             )
     return None

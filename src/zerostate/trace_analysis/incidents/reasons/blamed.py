@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import numpy as np
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS
 from zerostate.trace_analysis.incidents.measure.timeline import field_of
@@ -46,7 +46,7 @@ def blamed_value(case: Case) -> Iterator[Reason]:
                 is_sampled=rows["weight"].max(initial=1) > 1,
                 services=tuple(sorted({each.series.service for each in failed})),
             ),
-            Query(
+            EvidenceQuery(
                 "traces",
                 f"{{ statusMessage =~ {pattern} || span.error.type =~ {pattern} }}",
             ),

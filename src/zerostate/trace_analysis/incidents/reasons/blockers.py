@@ -5,7 +5,7 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
@@ -77,7 +77,7 @@ def blocking_call(case: Case) -> Iterator[Reason]:
                 "blocker",
                 fact("blocker", step=text, service=origin.service),
                 proof,
-                Query(
+                EvidenceQuery(
                     "traces",
                     f"{{ {of_service(origin)} && duration >= {int(time_s * 990)}ms }}",
                 ),

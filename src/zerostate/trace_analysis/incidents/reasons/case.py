@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.conventions import SDK_LOGGERS
-from zerostate.trace_analysis.incidents.detector.records import Query
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
@@ -266,17 +266,17 @@ class Case:
             is_sampled=is_sampled,
         )
 
-    def query(self, *conditions: str) -> Query:
+    def query(self, *conditions: str) -> EvidenceQuery:
         """Return the search for the affected traces that have a span with the conditions."""
         own = any_of(map(self._condition, [self.main, *self.alike]))
         filters = [own, " && ".join(conditions)] if conditions else [own]
-        return Query("traces", " && ".join(f"{{ {each} }}" for each in filters))
+        return EvidenceQuery("traces", " && ".join(f"{{ {each} }}" for each in filters))
 
-    def log_query(self, change: LogPattern) -> Query:
+    def log_query(self, change: LogPattern) -> EvidenceQuery:
         # Logs are searched by plain name.
         names = {each.service: each.name for each in self.origins}
         service = "" if change.is_event else names.get(change.service, change.service)
-        return Query(
+        return EvidenceQuery(
             "logs", " ".join(change.words), service, parameters=change.parameters
         )
 

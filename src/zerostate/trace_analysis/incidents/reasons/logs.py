@@ -12,7 +12,11 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     message_key,
     normalise_message,
 )
-from zerostate.trace_analysis.incidents.detector.records import Change, Query, Reason
+from zerostate.trace_analysis.incidents.detector.records import (
+    Change,
+    EvidenceQuery,
+    Reason,
+)
 from zerostate.trace_analysis.incidents.impact.symptoms import label_of
 from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
 from zerostate.trace_analysis.incidents.reasons.case import Case, LogPattern
@@ -100,7 +104,7 @@ def logged_exception(
                 "exception",
                 fact("exception", error=text),
                 fact("of_records", hits=count, size=len(exceptions)),
-                Query(
+                EvidenceQuery(
                     "logs",
                     " ".join(search_words(series.operation)),
                     name,

@@ -6,7 +6,7 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.measure.saturation import (
     STALLING,
     Saturation,
@@ -91,7 +91,7 @@ def _proof(saturation: Saturation) -> Fact:
     return fact("level", label=meter.label, value=fact(unit, value=during), usual=usual)
 
 
-def _query(case: Case, saturation: Saturation) -> Query:
+def _query(case: Case, saturation: Saturation) -> EvidenceQuery:
     meter, curve, _, _ = saturation
     service, kind, attributes, group_by = curve.source
     statistic = "sum"
@@ -108,6 +108,6 @@ def _query(case: Case, saturation: Saturation) -> Query:
         ("groupBy", group_by),
         ("step", f"{max(shortest_s, round(interval_s) // 2)}s"),
     )
-    return Query(
+    return EvidenceQuery(
         "metrics", curve.name, service, parameters=parameters, statistic=statistic
     )

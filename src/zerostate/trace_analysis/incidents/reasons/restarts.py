@@ -7,7 +7,7 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.incidents.reasons.case import (
@@ -67,7 +67,7 @@ def crash_loop(case: Case) -> Iterator[Reason]:
             "restarts",
             fact("restarts", service=case.suspect.server, count=len(generations)),
             fact("gaps"),
-            Query("traces", f"{{ {served} }} || {case.query().text}"),
+            EvidenceQuery("traces", f"{{ {served} }} || {case.query().text}"),
         )
 
 

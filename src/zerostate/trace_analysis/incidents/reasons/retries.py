@@ -5,7 +5,7 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
@@ -48,7 +48,7 @@ def retry_storm(case: Case) -> Iterator[Reason]:
             "retries",
             fact("retries", callers=callers, server=case.suspect.server),
             fact("calls_per_request", calls=calls, usual=usual),
-            Query(
+            EvidenceQuery(
                 "traces",
                 f"{{ {any_of(map(of_service, origins))} && kind = client && status = error }}",
             ),

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.impact.network_descriptions import (
     failure_behind,
 )
@@ -95,6 +95,6 @@ def _recorded_fault(case: Case) -> Iterator[Reason]:
             "peer",
             fact("peer", message=failure.message),
             fact("of_failures", hits=failure.hits, size=failure.size),
-            Query("traces", f"{{ span.{key} = {literal(failure.code)} }}"),
+            EvidenceQuery("traces", f"{{ span.{key} = {literal(failure.code)} }}"),
             is_stated=True,
         )

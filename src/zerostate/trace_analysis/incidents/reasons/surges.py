@@ -5,7 +5,7 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.impact.losses import MAX_SPARED
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import (
@@ -77,7 +77,7 @@ def surge(case: Case) -> Iterator[Reason]:
             "surge",
             fact("surge", condition=best.fact),
             fact("rates", rate=rate, usual=usual, total=total),
-            Query("traces", f"{{ {' && '.join(best.conditions())} }}"),
+            EvidenceQuery("traces", f"{{ {' && '.join(best.conditions())} }}"),
         )
 
 
@@ -136,7 +136,7 @@ def expensive_route(case: Case) -> Iterator[Reason]:
             usual=usual_share,
             is_sampled=own["weight"].max() > 1,
         ),
-        Query("traces", f"{{ {served} && name =~ {pattern_of(operation)} }}"),
+        EvidenceQuery("traces", f"{{ {served} && name =~ {pattern_of(operation)} }}"),
     )
 
 
@@ -173,7 +173,7 @@ def expensive_client(case: Case) -> Iterator[Reason]:
                 found.append((share, each, proof))
     if found:
         _, best, proof = max(found, key=lambda each: each[0])
-        query = Query("traces", f"{{ {' && '.join(best.conditions())} }}")
+        query = EvidenceQuery("traces", f"{{ {' && '.join(best.conditions())} }}")
         yield Reason(
             "surge",
             fact("client", condition=best.fact, service=case.service),

@@ -19,14 +19,14 @@ from zerostate.trace_analysis.incidents.detector.materiality import Alarm
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Reason
 from zerostate.trace_analysis.incidents.detector.silences import Gap
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
-from zerostate.trace_analysis.incidents.grouping.group import Group
+from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.grouping.harm import Harm
 from zerostate.trace_analysis.incidents.holds.limits import BoundedHold
 from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident, Severity
-from zerostate.trace_analysis.incidents.lifecycle.rounds import Record
+from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
@@ -280,7 +280,7 @@ def _suspect(suspect: SuspectedCause) -> _Description:
 
 
 @_description.register
-def _group(group: Group) -> _Description:
+def _group(group: FaultGroup) -> _Description:
     return _since(group.server, group.start_s, impact=group.loss)
 
 
@@ -322,5 +322,5 @@ def _severity(severity: Severity) -> _Description:
 
 
 @_description.register
-def _record(record: Record) -> _Description:
+def _record(record: IncidentRecord) -> _Description:
     return _with_figures(f"incident {record.id}", state=record.state)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zerostate.trace_analysis.incidents.detector.records import Query, Reason
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.episodes.episode import Cause, Episode
 from zerostate.trace_analysis.incidents.episodes.revisions import merge_releases
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism
@@ -27,7 +27,7 @@ def _episode(service, start_s, **fields):
 
 def _merged_changes(delay_s):
     release = _episode("web", _RELEASE_S, mechanism=Mechanism.DEPLOYMENT)
-    reason = Reason("version", "", "", Query("traces", "{}"), cause="web")
+    reason = Reason("version", "", "", EvidenceQuery("traces", "{}"), cause="web")
     callee = _episode("api", _RELEASE_S + delay_s, reasons=(reason,))
     return [each.changes for each in merge_releases([release, callee])]
 

@@ -10,8 +10,8 @@ from kit.stack.recording import MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import (
     Change,
+    EvidenceQuery,
     Progress,
-    Query,
     Reason,
 )
 from zerostate.trace_analysis.incidents.episodes.without_spans import (
@@ -47,7 +47,9 @@ def test_reason_about_the_requests_of_a_minor_episode_is_not_the_incidents():
         checkpoints=(Progress(100, 50, 50, 100),),
         usual_gap_s=1,
     )
-    reasons = [Reason(e, e, "", Query("traces", "")) for e in ("line", "memory")]
+    reasons = [
+        Reason(e, e, "", EvidenceQuery("traces", "")) for e in ("line", "memory")
+    ]
     main = replace(episode_without_spans(change), requests=100)
     minor = replace(main, requests=3, reasons=tuple(reasons))
 
