@@ -7,7 +7,7 @@ package, which are the likeliest to fail, and then the others, each by increasin
 
 import json
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from inspect import signature
 from pathlib import Path
@@ -88,7 +88,7 @@ def _never_deciding(rule: Rule) -> _Function | None:
         return None
     if NoneType in get_args(annotation):
         return lambda *_args, **_kwargs: None
-    if kind is Iterator:
+    if kind in (Iterator, Generator):
         return lambda *_args, **_kwargs: iter(())
     if kind in (int, list, dict):
         return lambda *_args, **_kwargs: kind()

@@ -30,13 +30,14 @@ from zerostate.trace_analysis.incidents.measure.spans import (
 )
 from zerostate.trace_analysis.incidents.reasons.case import (
     Case,
+    Reasons,
     SpanDetail,
     any_of,
     literal,
     of_service,
 )
 from zerostate.trace_analysis.incidents.reasons.samples import RequestSample
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED
 from zerostate.trace_analysis.requests.roles import ID_IN_NAME
@@ -149,7 +150,7 @@ class Candidate(NamedTuple):
 
 
 @rule
-def shared_value(case: Case) -> Iterator[Reason]:
+def shared_value(case: Case) -> Reasons:
     """Yield the value that best separates the affected requests from the others."""
     sample, tested = case.sample, list(candidates(case, case.sample))
     is_read = case.is_read(sample)
@@ -172,7 +173,12 @@ def shared_value(case: Case) -> Iterator[Reason]:
     ]
     found = [each for each in found if not each[1].is_against_past] or found
     if not found:
-        return
+        return unmet(
+            "no attribute value separates the affected requests, or it is incidental",
+            values=len(tested),
+            requests=len(requests.weights),
+            min_evidence=min_evidence,
+        )
     enough = _SIMILAR_EVIDENCE * max(proof.evidence for _, proof in found)
     best, proof = min(
         (each for each in found if each[1].evidence >= enough),
@@ -198,6 +204,7 @@ def shared_value(case: Case) -> Iterator[Reason]:
             evidence,
             query,
         )
+    return None
 
 
 def _operations(case: Case) -> Array:

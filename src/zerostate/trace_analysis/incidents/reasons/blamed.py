@@ -1,7 +1,5 @@
 """Reasons that report why a version, instance, host, zone, cache or name resolution was blamed."""
 
-from collections.abc import Iterator
-
 import numpy as np
 
 from zerostate.trace_analysis import conventions
@@ -9,14 +7,14 @@ from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, R
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS
 from zerostate.trace_analysis.incidents.measure.timeline import field_of
-from zerostate.trace_analysis.incidents.reasons.case import Case, literal
+from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons, literal
 from zerostate.trace_analysis.incidents.search.suspect import PLACES, Mechanism
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 
 
 @rule
-def blamed_value(case: Case) -> Iterator[Reason]:
+def blamed_value(case: Case) -> Reasons:
     """Yield the evidence on which the search blamed a version, instance, host, zone, cache or DNS."""
     _, server, mechanism, values, proof = case.suspect
     if mechanism is Mechanism.CACHE_MISSES and proof:
@@ -65,6 +63,9 @@ def blamed_value(case: Case) -> Iterator[Reason]:
             case.query(f"({' || '.join(tests)})"),
             is_stated=True,
         )
+    else:
+        return unmet("the search blamed no version, place, cache or name resolution")
+    return None
 
 
 def _of_all(case: Case, field: str) -> Confinement:

@@ -1,6 +1,5 @@
 """The long call behind which the other calls to a dependency waited, such as a migration."""
 
-from collections.abc import Iterator
 from typing import Final
 
 import numpy as np
@@ -9,8 +8,8 @@ from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, R
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.reasons.case import Case, of_service
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons, of_service
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
@@ -23,10 +22,10 @@ _RELEASE_S: Final = 0.5
 
 
 @rule
-def blocking_call(case: Case) -> Iterator[Reason]:
+def blocking_call(case: Case) -> Reasons:
     series, timeline = case.main.series, case.timeline
     if (series.signal, case.main.effect) != (Signal.CALL, Effect.SLOW):
-        return
+        return unmet("the fault is no slowdown of calls to a dependency")
     start_s = case.periods.during_s[0]
     waiting = np.concatenate(
         [each.rows for each in case.distinct if each.series.signal is Signal.CALL]
@@ -82,4 +81,9 @@ def blocking_call(case: Case) -> Iterator[Reason]:
                     f"{{ {of_service(origin)} && duration >= {int(time_s * 990)}ms }}",
                 ),
             )
-            return
+            return None
+    return unmet(
+        "most slow calls did not end with an unusual earlier one",
+        slow=len(waiting),
+        earlier=len(calls),
+    )

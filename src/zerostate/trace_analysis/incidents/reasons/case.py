@@ -2,15 +2,15 @@
 
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 import numpy as np
 
 from zerostate.trace_analysis.conventions import SDK_LOGGERS
-from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery
+from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
@@ -25,6 +25,7 @@ from zerostate.trace_analysis.incidents.reasons.samples import (
     sample_of,
 )
 from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause
+from zerostate.trace_analysis.incidents.shared.decisions import Unmet
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
@@ -43,6 +44,9 @@ _MAX_ALTERNATIVES: Final = 10
 """More conditions would make the URL of a query too long."""
 
 _UNTIMED: Final = (*FAILURES, Effect.SILENT)
+
+Reasons: TypeAlias = Generator[Reason, None, Unmet | None]
+"""The result of a source of evidence: what it proves, or else why it proves nothing."""
 
 
 class SpanDetail(NamedTuple):

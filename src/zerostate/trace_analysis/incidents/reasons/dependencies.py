@@ -2,7 +2,7 @@
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from zerostate.trace_analysis.error_groups.fingerprint import root_cause
@@ -10,26 +10,26 @@ from zerostate.trace_analysis.error_groups.stack_traces import parse_stack_trace
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.saturation import host_of
-from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons
 from zerostate.trace_analysis.incidents.reasons.exceptions import (
     exception_text,
     nearest_exception,
 )
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 
 _WORD: Final = re.compile(r"\w+(?:[.-]\w+)*")
 
 
 @rule
-def named_dependency(case: Case, error: Reason) -> Iterator[Reason]:
+def named_dependency(case: Case, error: Reason) -> Reasons:
     """Yield the only dependency that the exception or the log record of failures names."""
     own = case.main.series
     is_unknown = case.suspect.server == own.service or (
         own.signal is Signal.CONNECTION and "://" not in own.server
     )
     if case.suspect.mechanism or not (case.is_failure and is_unknown):
-        return
+        return unmet("nothing failed, or the spans already show the cause")
     quoted = error.value("error") or error.value("message")
     exceptions = _exceptions_of_spans(case)
     logged = [
@@ -47,17 +47,19 @@ def named_dependency(case: Case, error: Reason) -> Iterator[Reason]:
     if not named:
         kind, raiser = "driver", _raiser(exceptions)
         named = [each for each in subsystems if _is_driver(raiser, each)]
-    if len(named) == 1:
-        [server] = named
-        name = min(subsystems[server]) if len(subsystems[server]) == 1 else server
-        claim = fact(kind, name=name)
-        # The summary quotes the error, so it may show the address already.
-        yield error._replace(
-            kind="dependency",
-            claim=claim,
-            is_stated=_has_address(quoted, server),
-            cause=name,
-        )
+    if len(named) != 1:
+        return unmet("the error does not name exactly one dependency", named=len(named))
+    [server] = named
+    name = min(subsystems[server]) if len(subsystems[server]) == 1 else server
+    claim = fact(kind, name=name)
+    # The summary quotes the error, so it may show the address already.
+    yield error._replace(
+        kind="dependency",
+        claim=claim,
+        is_stated=_has_address(quoted, server),
+        cause=name,
+    )
+    return None
 
 
 def status_message(case: Case) -> Reason | None:

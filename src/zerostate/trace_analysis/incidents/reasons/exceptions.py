@@ -14,8 +14,13 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.impact.symptoms import label_of
 from zerostate.trace_analysis.incidents.measure.spans import MAX_DEPTH
-from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.reasons.case import (
+    Case,
+    Reasons,
+    SpanDetail,
+    literal,
+)
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact, shorten_error
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
@@ -47,10 +52,18 @@ def is_response(error: str) -> bool:
 
 
 @rule
-def root_exception(case: Case) -> Iterator[Reason]:
-    if case.is_failure:
-        found = filter(None, (_of_spans(case), _of_logs(case)))
-        yield from sorted(found, key=lambda each: is_response(each.value("error")))[:1]
+def root_exception(case: Case) -> Reasons:
+    if not case.is_failure:
+        return unmet("the fault is no failure")
+    found = [each for each in (_of_spans(case), _of_logs(case)) if each]
+    if not found:
+        return unmet(
+            "most failures share no unusual exception in spans or logs",
+            sampled=len(case.sample.affected),
+            log_patterns=len(case.logs),
+        )
+    yield min(found, key=lambda each: is_response(each.value("error")))
+    return None
 
 
 def _claim(fields: Sequence[str]) -> Fact:

@@ -1,6 +1,6 @@
 """The line of code whose time per request grew, according to stack samples."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Reason
@@ -8,9 +8,14 @@ from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
+from zerostate.trace_analysis.incidents.reasons.case import (
+    Case,
+    Reasons,
+    SpanDetail,
+    literal,
+)
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact, shorten
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
@@ -28,36 +33,46 @@ _MAX_SOURCE_CHARS: Final = 60
 
 
 @rule
-def slower_line(case: Case) -> Iterator[Reason]:
+def slower_line(case: Case) -> Reasons:
     main = case.main
     if case.suspect.mechanism is Mechanism.STALLED_CALLER:
-        return  # If everything is slower, the line that always took longest grows most.
+        # The line that always took longest then grows most.
+        return unmet("everything in the service is slower")
     if main.effect is not Effect.SLOW or main.series.signal not in (
         Signal.OWN,
         Signal.REQUEST,
     ):
-        return
+        return unmet("the fault is no slowdown of a service's own code")
     now, before = (
         _profiles(case, rows[rows["series"] == main.code])
         for rows in (case.sample.affected, case.sample.healthy)
     )
     line = grown_line(now, before)
-    if line is None or sum(each is not None for each in now) < MIN_AFFECTED:
-        return
+    sampled = sum(each is not None for each in now)
+    if line is None or sampled < MIN_AFFECTED:
+        return unmet("too few stack samples show a slower line", profiles=sampled)
     # An unchanged line seems to grow if it used to run before sampling began.
     unsampled_s = min(median(main.baseline["time_s"]), UNSAMPLED_S)
     least_s = max(CERTAIN_SHARE * main.added_s, unsampled_s)
     # A line that grew by more than all of the service's own work waits for a call.
     most_s = float(main.rows["time_s"].max())
-    if least_s < line.now_s - line.before_s <= most_s:
-        frame = line.frame
-        source = shorten(frame.source, _MAX_SOURCE_CHARS)
-        yield Reason(
-            "line",
-            fact("line", location=frame.location, source=source),
-            fact("line_time", time_s=line.now_s, usual_s=line.before_s),
-            case.query(f"event:name = {literal(PROFILE_EVENT)}"),
+    added_s = line.now_s - line.before_s
+    if not least_s < added_s <= most_s:
+        return unmet(
+            "the growth of the line does not match the delay",
+            added_s=added_s,
+            least_s=least_s,
+            most_s=most_s,
         )
+    frame = line.frame
+    source = shorten(frame.source, _MAX_SOURCE_CHARS)
+    yield Reason(
+        "line",
+        fact("line", location=frame.location, source=source),
+        fact("line_time", time_s=line.now_s, usual_s=line.before_s),
+        case.query(f"event:name = {literal(PROFILE_EVENT)}"),
+    )
+    return None
 
 
 def _profiles(case: Case, rows: Array) -> list[Profile | None]:

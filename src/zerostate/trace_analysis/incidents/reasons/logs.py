@@ -19,13 +19,13 @@ from zerostate.trace_analysis.incidents.detector.records import (
 )
 from zerostate.trace_analysis.incidents.impact.symptoms import label_of
 from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
-from zerostate.trace_analysis.incidents.reasons.case import Case, LogPattern
+from zerostate.trace_analysis.incidents.reasons.case import Case, LogPattern, Reasons
 from zerostate.trace_analysis.incidents.reasons.exceptions import (
     MAX_MESSAGE_CHARS,
     exception_text,
 )
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact, shorten_error
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
@@ -58,12 +58,12 @@ def is_new_action(change: LogPattern) -> bool:
 
 
 @rule
-def operator_action(case: Case) -> Iterator[Reason]:
+def operator_action(case: Case) -> Reasons:
     """Yield a reload or the like that was not logged before, and with which the fault began."""
     start_s = case.periods.during_s[0]
     # A new process also loads its configuration.
     if case.suspect.mechanism is Mechanism.DEPLOYMENT:
-        return
+        return unmet("a release is blamed")
     for each in case.logs:
         lead_s = start_s - min(each.times_s, default=0)
         is_first = is_new_action(each) and not each.is_partial[1]
@@ -78,7 +78,8 @@ def operator_action(case: Case) -> Iterator[Reason]:
                 fact("at_onset", lead_s=round(lead_s) if lead_s >= 1 else 0),
                 case.log_query(each),
             )
-            return
+            return None
+    return unmet("no new action was logged at the start", log_patterns=len(case.logs))
 
 
 def logged_exception(
@@ -115,7 +116,7 @@ def logged_exception(
 
 
 @rule
-def new_message(case: Case) -> Iterator[Reason]:
+def new_message(case: Case) -> Reasons:
     """Yield a new log message that the affected requests write, or else a new warning."""
     affected = {key for e in case.symptoms for key in e.rows["trace_low"].tolist()}
     error = message_key(label_of(case.timeline.labels, case.main.rows).error)
@@ -150,32 +151,37 @@ def new_message(case: Case) -> Iterator[Reason]:
         )
         if each.traces and is_new and is_related and is_proven and not is_echo:
             found.append((each, hits))
-    if found:
-        best, hits = max(
-            found,
-            key=lambda e: (
-                e[0].is_event,
-                e[0].service == case.suspect.server,
-                e[0].is_warning,
-                e[0].evidence,
-            ),
+    if not found:
+        return unmet(
+            "no message is new, related to the fault and more than its echo",
+            log_patterns=len(case.logs),
         )
-        has_thrown = is_unanswered and any(best.exception)
-        yield Reason(
+    best, hits = max(
+        found,
+        key=lambda e: (
+            e[0].is_event,
+            e[0].service == case.suspect.server,
+            e[0].is_warning,
+            e[0].evidence,
+        ),
+    )
+    has_thrown = is_unanswered and any(best.exception)
+    yield Reason(
+        "log",
+        fact(
             "log",
-            fact(
-                "log",
-                service="" if best.is_event else best.service,
-                message=shorten_error(best.example, MAX_MESSAGE_CHARS),
-                error=exception_text(best.exception) if has_thrown else "",
-            ),
-            fact(
-                "records",
-                count=len(best.traces),
-                hits=hits,
-                usual=best.usual,
-                is_minimum=best.is_partial[0],
-                is_recent=best.is_partial[1],
-            ),
-            case.log_query(best),
-        )
+            service="" if best.is_event else best.service,
+            message=shorten_error(best.example, MAX_MESSAGE_CHARS),
+            error=exception_text(best.exception) if has_thrown else "",
+        ),
+        fact(
+            "records",
+            count=len(best.traces),
+            hits=hits,
+            usual=best.usual,
+            is_minimum=best.is_partial[0],
+            is_recent=best.is_partial[1],
+        ),
+        case.log_query(best),
+    )
+    return None

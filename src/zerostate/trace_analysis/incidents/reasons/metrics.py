@@ -1,7 +1,6 @@
 """The resources that were saturated where the affected requests were served."""
 
 import math
-from collections.abc import Iterator
 from typing import Final
 
 import numpy as np
@@ -16,9 +15,9 @@ from zerostate.trace_analysis.incidents.measure.selectors import attribute_filte
 from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
-from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism, saturations
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
@@ -31,7 +30,7 @@ _MAX_STEPS: Final = 1_000
 
 
 @rule
-def saturated_resources(case: Case) -> Iterator[Reason]:
+def saturated_resources(case: Case) -> Reasons:
     server, timeline = case.suspect.server, case.timeline
     instance = ""
     if server in timeline.services:
@@ -40,11 +39,13 @@ def saturated_resources(case: Case) -> Iterator[Reason]:
         found = saturations(timeline, case.meters, origins, case.periods)
         instance = _only_instance(case, origins)
     elif case.suspect.mechanism is Mechanism.ZONE:
-        return
+        return unmet("a zone has no metrics")
     else:
         # The callers of a slow dependency saturate too, so only its own host counts.
         host = Origin.of("", {})._replace(host=host_of(server))
         found = case.meters.saturations({host: 1}, (), case.periods)
+    if not found:
+        return unmet("no metric of the blamed processes or host shows a new saturation")
     # A lack of CPU time makes requests slow, and fails them only through timeouts.
     has_delay = any(
         each.effect is Effect.HANGING
@@ -53,6 +54,8 @@ def saturated_resources(case: Case) -> Iterator[Reason]:
         for each in case.symptoms
     )
     resources = {each.meter.resource for each in found}
+    if not has_delay and resources <= set(STALLING):
+        return unmet("a lack of CPU time does not explain quick failures")
     for each in found:
         resource = each.meter.resource
         # Collections and a blocked event loop also use up the CPU, and the host's with it.
@@ -65,6 +68,7 @@ def saturated_resources(case: Case) -> Iterator[Reason]:
                 owner = fact("place", kind="host", names=(each.curve.owner.host,))
             claim = fact(f"saturated_{resource}", owner=owner)
             yield Reason(resource, claim, _proof(each), _query(case, each))
+    return None
 
 
 def _only_instance(case: Case, origins: Array) -> str:

@@ -2,7 +2,6 @@
 
 import re
 from collections import Counter
-from collections.abc import Iterator
 from typing import Final
 
 from zerostate.trace_analysis import conventions
@@ -11,8 +10,13 @@ from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import MIN_CONFINEMENT_EVIDENCE
 from zerostate.trace_analysis.incidents.measure.spans import MAX_TEXT_CHARS, Array
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
-from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, pattern_of
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.reasons.case import (
+    Case,
+    Reasons,
+    any_of,
+    pattern_of,
+)
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
@@ -27,35 +31,39 @@ _WORDS: Final = re.compile(
 
 
 @rule
-def unfinished_path(case: Case) -> Iterator[Reason]:
+def unfinished_path(case: Case) -> Reasons:
     rows, series = case.sample.affected, case.main.series
     if series.signal not in (Signal.TRANSIT, Signal.OWN):
-        return
+        return unmet("the fault is not in a service or a call to one")
     # The requests that merely queued behind them were served in the end.
     now, healthy = _paths(case, rows, is_lost=True), _paths(case, case.sample.healthy)
-    for path, hits in now.most_common(1):
-        counts = hits, now.total(), healthy[path], healthy.total()
-        if (
-            path
-            and hits >= max(MIN_AFFECTED, CERTAIN_SHARE * now.total())
-            and hits * healthy.total() >= MIN_RISK_RATIO * healthy[path] * now.total()
-            and evidence(*counts) >= MIN_CONFINEMENT_EVIDENCE
-        ):
-            pattern = pattern_of(path, suffix=r"(\?.*)?")
-            yield Reason(
-                "path",
-                fact("path", path=path),
-                fact(
-                    "of_unanswered",
-                    hits=hits,
-                    size=now.total(),
-                    service=series.service,
-                    is_sampled=case.is_sampled(case.sample.requests.is_affected),
-                ),
-                case.query(
-                    any_of(f"span.{key} =~ {pattern}" for key in conventions.URL_PATH)
-                ),
-            )
+    [(path, hits)] = now.most_common(1) or [("", 0)]
+    if not path or hits < max(MIN_AFFECTED, CERTAIN_SHARE * now.total()):
+        return unmet("most affected requests have a route, or different paths")
+    counts = hits, now.total(), healthy[path], healthy.total()
+    if (
+        hits * healthy.total() < MIN_RISK_RATIO * healthy[path] * now.total()
+        or evidence(*counts) < MIN_CONFINEMENT_EVIDENCE
+    ):
+        return unmet(
+            "the path is not significantly rarer among healthy requests",
+            hits=hits,
+            healthy=healthy[path],
+        )
+    pattern = pattern_of(path, suffix=r"(\?.*)?")
+    yield Reason(
+        "path",
+        fact("path", path=path),
+        fact(
+            "of_unanswered",
+            hits=hits,
+            size=now.total(),
+            service=series.service,
+            is_sampled=case.is_sampled(case.sample.requests.is_affected),
+        ),
+        case.query(any_of(f"span.{key} =~ {pattern}" for key in conventions.URL_PATH)),
+    )
+    return None
 
 
 def _paths(case: Case, rows: Array, *, is_lost: bool = False) -> Counter[str]:

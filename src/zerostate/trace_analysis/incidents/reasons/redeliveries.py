@@ -1,14 +1,18 @@
 """A message that fails on every delivery, and so blocks those behind it."""
 
 from collections import Counter
-from collections.abc import Iterator
 from typing import Final
 
 from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.reasons.attributes import plain_value
-from zerostate.trace_analysis.incidents.reasons.case import Case, SpanDetail, literal
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.reasons.case import (
+    Case,
+    Reasons,
+    SpanDetail,
+    literal,
+)
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
 
@@ -19,9 +23,9 @@ _KEYS: Final = (*conventions.PARTITION, *conventions.OFFSET, *conventions.MESSAG
 
 
 @rule
-def poison_message(case: Case) -> Iterator[Reason]:
+def poison_message(case: Case) -> Reasons:
     if not case.is_failure:
-        return
+        return unmet("the fault is no failure")
     # Deliveries of one message may share its trace.
     failed = {key for each in case.symptoms for key in each.rows["request"].tolist()}
     spans = [
@@ -36,27 +40,30 @@ def poison_message(case: Case) -> Iterator[Reason]:
         for span in own
         if span.key == row["request"]
     }
-    for identity, count in messages.most_common(1):
-        fields = dict(identity)
-        partition, offset, name = (
-            conventions.first_of(fields, keys)
-            for keys in (
-                conventions.PARTITION,
-                conventions.OFFSET,
-                conventions.MESSAGE_ID,
-            )
+    [(identity, count)] = messages.most_common(1) or [((), 0)]
+    fields = dict(identity)
+    partition, offset, name = (
+        conventions.first_of(fields, keys)
+        for keys in (
+            conventions.PARTITION,
+            conventions.OFFSET,
+            conventions.MESSAGE_ID,
         )
-        is_repeated = count >= max(_MIN_DELIVERIES, CERTAIN_SHARE * len(spans))
-        if (offset or name) and is_repeated and identity not in processed:
-            kind = "blocked_partition" if partition and offset else "poison_message"
-            yield Reason(
-                "message",
-                fact(kind, name=name, partition=partition, offset=offset),
-                case.of_failed(count, len(spans), "deliveries"),
-                case.query(
-                    *(f"span.{key} = {literal(value)}" for key, value in identity)
-                ),
-            )
+    )
+    if not (offset or name):
+        return unmet("the failed requests name no message")
+    if count < max(_MIN_DELIVERIES, CERTAIN_SHARE * len(spans)):
+        return unmet("no message keeps failing", deliveries=count, failures=len(spans))
+    if identity in processed:
+        return unmet("a message with the same id was processed")
+    kind = "blocked_partition" if partition and offset else "poison_message"
+    yield Reason(
+        "message",
+        fact(kind, name=name, partition=partition, offset=offset),
+        case.of_failed(count, len(spans), "deliveries"),
+        case.query(*(f"span.{key} = {literal(value)}" for key, value in identity)),
+    )
+    return None
 
 
 def _identity(span: SpanDetail) -> tuple[tuple[str, object], ...]:

@@ -2,7 +2,6 @@
 
 import re
 from collections import defaultdict, deque
-from collections.abc import Iterator
 from typing import Final
 
 import numpy as np
@@ -12,11 +11,12 @@ from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.incidents.reasons.case import (
     Case,
+    Reasons,
     any_of,
     literal,
     of_service,
 )
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
@@ -28,7 +28,7 @@ _MIN_RESTARTS: Final = 2
 
 
 @rule
-def crash_loop(case: Case) -> Iterator[Reason]:
+def crash_loop(case: Case) -> Reasons:
     timeline, (start_s, end_s) = case.timeline, case.periods.during_s
     rows = timeline.served(
         {case.suspect.server}, start_s - AFTERMATH_S, end_s + AFTERMATH_S
@@ -61,14 +61,21 @@ def crash_loop(case: Case) -> Iterator[Reason]:
             if last - first >= MIN_AFFECTED:
                 generations[new] = generations.get(old, 0) + 1
                 processes += lives[old][2], origin
-    if max(generations.values(), default=0) >= _MIN_RESTARTS:
-        served = f"{of_service(processes[0])} && {any_of(map(_of_process, processes))}"
-        yield Reason(
-            "restarts",
-            fact("restarts", service=case.suspect.server, count=len(generations)),
-            fact("gaps"),
-            EvidenceQuery("traces", f"{{ {served} }} || {case.query().text}"),
+    restarts = max(generations.values(), default=0)
+    if restarts < _MIN_RESTARTS:
+        return unmet(
+            "too few processes in a row were replaced amid unanswered calls",
+            restarts=restarts,
+            processes=len(lives),
         )
+    served = f"{of_service(processes[0])} && {any_of(map(_of_process, processes))}"
+    yield Reason(
+        "restarts",
+        fact("restarts", service=case.suspect.server, count=len(generations)),
+        fact("gaps"),
+        EvidenceQuery("traces", f"{{ {served} }} || {case.query().text}"),
+    )
+    return None
 
 
 def _of_process(origin: Origin) -> str:

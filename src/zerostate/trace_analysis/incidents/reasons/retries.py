@@ -1,6 +1,5 @@
 """A retry storm: callers that repeat their failed calls multiply the load on a subsystem."""
 
-from collections.abc import Iterator
 from typing import Final
 
 import numpy as np
@@ -9,8 +8,13 @@ from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, R
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, of_service
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.reasons.case import (
+    Case,
+    Reasons,
+    any_of,
+    of_service,
+)
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import MIN_BASELINE
 
@@ -18,10 +22,10 @@ _MIN_RATIO: Final = 2
 
 
 @rule
-def retry_storm(case: Case) -> Iterator[Reason]:
+def retry_storm(case: Case) -> Reasons:
     # Retries of calls that are refused at once put no load on their callee.
     if not any(each.effect is Effect.SLOW for each in case.symptoms):
-        return
+        return unmet("nothing became slow")
     timeline = case.timeline
     now, before = (
         rows_of(
@@ -35,21 +39,30 @@ def retry_storm(case: Case) -> Iterator[Reason]:
     )
     retried = now[now["has_failed_span"] & (now["calls"] > 1)]
     if min(len(retried), len(before)) < MIN_BASELINE:
-        return
+        return unmet(
+            "too few requests repeated a call, or preceded the fault",
+            retried=len(retried),
+            before=len(before),
+        )
     calls, usual = (np.average(e["calls"], weights=e["weight"]) for e in (now, before))
     # The added calls must be those of the requests that had failed ones.
     added = ((retried["calls"] - usual) * retried["weight"]).sum() / now["weight"].sum()
-    if min(calls, usual + added) >= _MIN_RATIO * usual:
-        origins = [
-            timeline.origins[code] for code in np.unique(retried["origin"]).tolist()
-        ]
-        callers = tuple(sorted({each.service for each in origins}))
-        yield Reason(
-            "retries",
-            fact("retries", callers=callers, server=case.suspect.server),
-            fact("calls_per_request", calls=calls, usual=usual),
-            EvidenceQuery(
-                "traces",
-                f"{{ {any_of(map(of_service, origins))} && kind = client && status = error }}",
-            ),
+    if min(calls, usual + added) < _MIN_RATIO * usual:
+        return unmet(
+            "retries have not multiplied the calls",
+            calls=calls,
+            usual=usual,
+            added=added,
         )
+    origins = [timeline.origins[code] for code in np.unique(retried["origin"]).tolist()]
+    callers = tuple(sorted({each.service for each in origins}))
+    yield Reason(
+        "retries",
+        fact("retries", callers=callers, server=case.suspect.server),
+        fact("calls_per_request", calls=calls, usual=usual),
+        EvidenceQuery(
+            "traces",
+            f"{{ {any_of(map(of_service, origins))} && kind = client && status = error }}",
+        ),
+    )
+    return None

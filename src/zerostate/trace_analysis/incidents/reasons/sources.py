@@ -13,7 +13,7 @@ from zerostate.trace_analysis.incidents.measure.saturation import EXPORT_INTERVA
 from zerostate.trace_analysis.incidents.reasons.attributes import shared_value
 from zerostate.trace_analysis.incidents.reasons.blamed import blamed_value
 from zerostate.trace_analysis.incidents.reasons.blockers import blocking_call
-from zerostate.trace_analysis.incidents.reasons.case import Case, literal
+from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons, literal
 from zerostate.trace_analysis.incidents.reasons.dependencies import (
     named_dependency,
     status_message,
@@ -32,7 +32,7 @@ from zerostate.trace_analysis.incidents.reasons.surges import (
     surge,
 )
 from zerostate.trace_analysis.incidents.reasons.tables import slow_table
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import BASELINE_S, ONSET_S
 
@@ -87,14 +87,17 @@ def _with_period(case: Case, reason: Reason) -> Reason:
 
 
 @rule
-def _recorded_fault(case: Case) -> Iterator[Reason]:
+def _recorded_fault(case: Case) -> Reasons:
     """Yield the error that a peer of the task network recorded as the reason for a fault."""
-    if failure := failure_behind(case.timeline, case.suspect.server, case.symptoms):
-        key = conventions.NETWORK_KEYS["code"]
-        yield Reason(
-            "peer",
-            fact("peer", message=failure.message),
-            fact("of_failures", hits=failure.hits, size=failure.size),
-            EvidenceQuery("traces", f"{{ span.{key} = {literal(failure.code)} }}"),
-            is_stated=True,
-        )
+    failure = failure_behind(case.timeline, case.suspect.server, case.symptoms)
+    if not failure:
+        return unmet("no peer recorded an error")
+    key = conventions.NETWORK_KEYS["code"]
+    yield Reason(
+        "peer",
+        fact("peer", message=failure.message),
+        fact("of_failures", hits=failure.hits, size=failure.size),
+        EvidenceQuery("traces", f"{{ span.{key} = {literal(failure.code)} }}"),
+        is_stated=True,
+    )
+    return None

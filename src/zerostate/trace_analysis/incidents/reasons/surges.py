@@ -1,6 +1,5 @@
 """The route or the value, such as a tenant, whose requests account for a rise in load."""
 
-from collections.abc import Iterator
 from typing import Final
 
 import numpy as np
@@ -13,8 +12,13 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
     rate_evidence,
 )
 from zerostate.trace_analysis.incidents.reasons.attributes import candidates, is_result
-from zerostate.trace_analysis.incidents.reasons.case import Case, of_service, pattern_of
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.reasons.case import (
+    Case,
+    Reasons,
+    of_service,
+    pattern_of,
+)
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
@@ -35,11 +39,11 @@ _MIN_BUSY_RATIO: Final = 0.8
 
 
 @rule
-def surge(case: Case) -> Iterator[Reason]:
+def surge(case: Case) -> Reasons:
     requests, is_read = case.load.requests, case.is_read(case.load)
     is_now, is_before = requests.is_affected & is_read, requests.is_earlier & is_read
     if not (is_now.any() and is_before.any()):
-        return
+        return unmet("the load has not risen, or its traces were not read")
 
     def rates(mask: Array) -> list[float]:
         weights = requests.weights
@@ -69,20 +73,24 @@ def surge(case: Case) -> Iterator[Reason]:
             and score >= _MIN_EVIDENCE + each.chance
         ):
             found.append((score, each, rate, usual))
-    if found:
-        _, best, rate, usual = max(
-            found, key=lambda each: (-len(each[1].values), each[0])
+    if not found:
+        return unmet(
+            "no attribute value accounts for the added requests",
+            rate=total,
+            usual=usual_total,
         )
-        yield Reason(
-            "surge",
-            fact("surge", condition=best.fact),
-            fact("rates", rate=rate, usual=usual, total=total),
-            EvidenceQuery("traces", f"{{ {' && '.join(best.conditions())} }}"),
-        )
+    _, best, rate, usual = max(found, key=lambda each: (-len(each[1].values), each[0]))
+    yield Reason(
+        "surge",
+        fact("surge", condition=best.fact),
+        fact("rates", rate=rate, usual=usual, total=total),
+        EvidenceQuery("traces", f"{{ {' && '.join(best.conditions())} }}"),
+    )
+    return None
 
 
 @rule
-def expensive_route(case: Case) -> Iterator[Reason]:
+def expensive_route(case: Case) -> Reasons:
     """Yield the route that was called far more often, and took most of a service's time.
 
     A route that only became slower may be a victim itself.
@@ -94,7 +102,9 @@ def expensive_route(case: Case) -> Iterator[Reason]:
     is_during = rows["start_s"] + rows["request_time_s"] >= start_s
     during, before = rows[is_during], rows[~is_during]
     if min(len(during), len(before)) < MIN_BASELINE:
-        return
+        return unmet(
+            "there are too few requests", during=len(during), before=len(before)
+        )
     busy_s, usual_s = (
         np.bincount(
             e["series"], e["request_time_s"] * e["weight"], len(timeline.series)
@@ -104,7 +114,7 @@ def expensive_route(case: Case) -> Iterator[Reason]:
     code = int(busy_s.argmax())
     own = during[during["series"] == code]
     if len(own) < MIN_AFFECTED or not (busy_s.any() and usual_s.any()):
-        return
+        return unmet("the busiest route has too few requests", requests=len(own))
     # Against the other requests, so that a burst of all traffic singles out no route.
     counts = len(own), int(np.count_nonzero(before["series"] == code))
     totals = len(during), len(before)
@@ -122,8 +132,18 @@ def expensive_route(case: Case) -> Iterator[Reason]:
         and busy_s[code] >= _MIN_BUSY_RATIO * (end_s - start_s)
         and own["start_s"][0] <= start_s + ONSET_S
     )
-    if not (is_more_frequent and is_occupying):
-        return
+    if not is_more_frequent:
+        return unmet(
+            "the busiest route is not called far more often",
+            during=counts[0],
+            before=counts[1],
+        )
+    if not is_occupying:
+        return unmet(
+            "the busiest route does not occupy the service from the start",
+            share=share,
+            busy_s=busy_s[code],
+        )
     operation = timeline.series[code].operation
     served = of_service(timeline.origins[own["origin"][0]])
     yield Reason(
@@ -138,13 +158,14 @@ def expensive_route(case: Case) -> Iterator[Reason]:
         ),
         EvidenceQuery("traces", f"{{ {served} && name =~ {pattern_of(operation)} }}"),
     )
+    return None
 
 
 @rule
-def expensive_client(case: Case) -> Iterator[Reason]:
+def expensive_client(case: Case) -> Reasons:
     """Yield a new attribute value, such as a tenant, whose requests took most of a service's time."""
     if case.is_failure and case.suspect.server != case.service:
-        return  # Requests that wait for a broken dependency are its victims.
+        return unmet("requests that wait for a broken dependency are its victims")
     requests, found = case.longest.requests, []
     total = len(case.timeline.served({case.service}, *case.periods.during_s))
     for each in candidates(case, case.longest):
@@ -171,12 +192,17 @@ def expensive_client(case: Case) -> Iterator[Reason]:
             ):
                 proof = fact("client_time", count=count, share=share, others=others)
                 found.append((share, each, proof))
-    if found:
-        _, best, proof = max(found, key=lambda each: each[0])
-        query = EvidenceQuery("traces", f"{{ {' && '.join(best.conditions())} }}")
-        yield Reason(
-            "surge",
-            fact("client", condition=best.fact, service=case.service),
-            proof,
-            query,
+    if not found:
+        return unmet(
+            "no new attribute value marks long requests that occupy the service",
+            compared=len(case.longest.rows),
         )
+    _, best, proof = max(found, key=lambda each: each[0])
+    query = EvidenceQuery("traces", f"{{ {' && '.join(best.conditions())} }}")
+    yield Reason(
+        "surge",
+        fact("client", condition=best.fact, service=case.service),
+        proof,
+        query,
+    )
+    return None

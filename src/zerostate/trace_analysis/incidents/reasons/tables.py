@@ -2,7 +2,6 @@
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
@@ -17,8 +16,13 @@ from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import MAX_VALUES
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.reasons.case import Case, any_of, literal
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.reasons.case import (
+    Case,
+    Reasons,
+    any_of,
+    literal,
+)
+from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact, shorten
 from zerostate.trace_analysis.incidents.shared.thresholds import MOST_SHARE
 from zerostate.trace_analysis.query_text import field_of
@@ -31,10 +35,10 @@ _MIN_RISE_RATIO: Final = 2
 
 
 @rule
-def slow_table(case: Case) -> Iterator[Reason]:
+def slow_table(case: Case) -> Reasons:
     timeline, series = case.timeline, case.main.series
     if series.signal is not Signal.CALL or case.is_failure:
-        return
+        return unmet("the fault is no slowdown of calls to a dependency")
     rows = Loss([e for e in case.alike if e.series[3:] == series[3:]]).rows
     calls = partial(rows_of, timeline, series, server=series.server, signal=Signal.CALL)
     shares = _shares(timeline, rows)
@@ -47,12 +51,17 @@ def slow_table(case: Case) -> Iterator[Reason]:
         for name, share in shares.items()
         if share >= MOST_SHARE and 1 - share < (1 - usual[name]) / _MIN_RISE_RATIO
     }
+    if not scores:
+        return unmet(
+            "no table has newly taken most of the time",
+            largest_share=max(shares.values(), default=0),
+        )
     tables = [name for name in scores if scores[name] >= max(scores.values()) - _TIE]
     statement = label_of(timeline.labels, case.main.rows, case.main.delays_s).text
     labels = (timeline.labels[code] for code in np.unique(rows["label"]).tolist())
     statements = {each.text for each in labels if set(tables) & set(each.tables)}
     if statements <= {statement} and all(each in shorten(statement) for each in tables):
-        return  # The summary names that statement, which says more.
+        return unmet("the summary names the only statement, which says more")
     tables = tables[:MAX_VALUES]
     pattern = literal(f"(?s).*({'|'.join(map(re.escape, tables))}).*")
     yield Reason(
@@ -69,6 +78,7 @@ def slow_table(case: Case) -> Iterator[Reason]:
             any_of(f"{field_of(key)} =~ {pattern}" for key in conventions.STATEMENT)
         ),
     )
+    return None
 
 
 def _shares(timeline: Timeline, rows: Array) -> defaultdict[str, float]:

@@ -2,11 +2,18 @@
 
 import logging
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import wraps
 from inspect import signature
-from typing import Final, NamedTuple, ParamSpec, TypeVar, cast
+from typing import (
+    Final,
+    LiteralString,
+    NamedTuple,
+    ParamSpec,
+    SupportsFloat,
+    TypeVar,
+    cast,
+)
 
 LOGGER: Final = logging.getLogger("zerostate.decisions")
 
@@ -29,6 +36,20 @@ class Rule:
 
 RULES: Final[dict[str, Rule]] = {}
 """All declared rules by name, such as ``holds.idle.judge``."""
+
+
+class Unmet(NamedTuple):
+    """The return value of a rule's generator that says why it has yielded nothing.
+
+    The log quotes `condition`, so it must not have text from telemetry.
+    """
+
+    condition: LiteralString
+    figures: Mapping[str, SupportsFloat]
+
+
+def unmet(condition: LiteralString, **figures: SupportsFloat) -> Unmet:
+    return Unmet(condition, figures)
 
 
 class Consultation(NamedTuple):
@@ -67,7 +88,8 @@ def _logged(
         arguments = signature(function).bind(*args, **kwargs).arguments
 
         def log(outcome: object) -> None:
-            applies = bool(outcome) is decisive
+            has_result = bool(outcome) and not isinstance(outcome, Unmet)
+            applies = has_result is decisive
             consultation = Consultation(name, arguments, outcome, applies)
             LOGGER.debug(name, extra={"consultation": consultation})
 
@@ -82,13 +104,17 @@ def _logged(
 def _logging_items(
     items: Iterator[object], log: Callable[[object], None]
 ) -> Iterator[object]:
-    """Yield the items of a rule's generator, then log those that the caller consumed.
+    """Yield the items of a rule's generator, then log those that the caller consumed, or its `Unmet`.
 
     The rest is not evaluated, because logging must not change a result.
     """
-    read = []
-    with suppress(GeneratorExit):
-        for item in items:
-            read.append(item)
-            yield item
-    log(read)
+    read, returned = [], None
+    try:
+        while True:
+            read.append(next(items))
+            yield read[-1]
+    except StopIteration as end:
+        returned = end.value
+    except GeneratorExit:
+        pass
+    log(read or returned)

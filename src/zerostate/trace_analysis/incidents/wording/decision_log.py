@@ -34,7 +34,7 @@ from zerostate.trace_analysis.incidents.measure.tracks import Track
 from zerostate.trace_analysis.incidents.reasons.case import Case
 from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause
-from zerostate.trace_analysis.incidents.shared.decisions import Consultation
+from zerostate.trace_analysis.incidents.shared.decisions import Consultation, Unmet
 from zerostate.trace_analysis.incidents.shared.facts import Fact
 
 _MAX_ITEMS: Final = 8
@@ -171,6 +171,11 @@ def _scalar(value: SupportsFloat) -> _Description:
 @_description.register
 def _string(value: str) -> _Description:
     return _Description(str(value), str(value))
+
+
+@_description.register
+def _unmet(unmet: Unmet) -> _Description:
+    return _with_figures(f"nothing, because {unmet.condition}", **unmet.figures)
 
 
 @_description.register(np.ndarray)
