@@ -24,7 +24,9 @@ class _Collector(logging.Handler):
 
     @override
     def emit(self, record: logging.LogRecord) -> None:
-        decision = vars(record)["decision"]
+        decision = vars(record).get("decision")
+        if decision is None:
+            return
         key = decision.rule, decision.subject
         self.decisions.consulted.add(key)
         if decision.applies:

@@ -54,6 +54,11 @@ class Alarm(NamedTuple):
     baseline: Array
     is_aftermath: bool = False
 
+    @property
+    def step_start_s(self) -> float:
+        """The start of the step in which the evidence became sufficient."""
+        return float(self.window["start_s"][-1] // self.step_s * self.step_s)
+
 
 @rule
 def is_material(alarm: Alarm) -> bool:

@@ -149,7 +149,7 @@ def open_change(
     baseline_s = float(last_starts_s(usual).max() - usual["start_s"].min())
     baseline_s = max(min(baseline_s, thresholds.BASELINE_STEPS * step_s), step_s)
     hits = cells[is_abnormal & (cells["start_s"] >= start_s)]
-    alarm_s = float(window["start_s"][-1] // step_s * step_s)
+    alarm_s = alarm.step_start_s
     seen_s = float(last_starts_s(window).max())
     named = sorted(exceptions, key=series.__getitem__)
     is_certain = share >= thresholds.CERTAIN_SHARE

@@ -176,7 +176,7 @@ class Change:
 
     @property
     def key(self) -> str:
-        return f"{track_hash(self.track)}-{self.step_s}-{self.alarm_s:.0f}"
+        return change_key(self.track, self.step_s, self.alarm_s)
 
     @property
     def progress(self) -> Progress:
@@ -215,6 +215,10 @@ class Change:
             return self
         kept = tuple(each for each in self.checkpoints if each.at_s <= until_s)
         return replace(self, checkpoints=kept) if kept else None
+
+
+def change_key(track: Track, step_s: int, alarm_s: float) -> str:
+    return f"{track_hash(track)}-{step_s}-{alarm_s:.0f}"
 
 
 @memoise(_HASH_CACHE_BYTES)

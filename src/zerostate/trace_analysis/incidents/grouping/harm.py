@@ -43,9 +43,13 @@ request was late. ``error`` is the code of a failure's message, or else 0."""
 
 @dataclass(frozen=True, eq=False)
 class Harm:
-    """The healthy and abnormal requests of the affected operations, with each one's delay or error."""
+    """The healthy and abnormal requests of the affected operations, with each one's delay or error.
+
+    A part of it keeps all the `symptoms` from which it was made.
+    """
 
     requests: Array
+    symptoms: Sequence[Symptom]
 
     @classmethod
     def of(cls, timeline: Timeline, symptoms: Sequence[Symptom]) -> Self:
@@ -90,10 +94,10 @@ class Harm:
         else:
             requests["error"][at] = _error_codes(timeline, abnormal)
             requests["is_harmed"][at] = True
-        return cls(requests)
+        return cls(requests, symptoms)
 
     def __getitem__(self, selected: slice | Array) -> "Harm":
-        return Harm(self.requests[selected])
+        return Harm(self.requests[selected], self.symptoms)
 
     def __len__(self) -> int:
         return len(self.requests)

@@ -30,7 +30,7 @@ from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.decisions import note, rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     HARM_RATIO,
@@ -82,6 +82,7 @@ def _periods(
                 part = Loss(own).where(
                     [np.isin(e.rows["request"], requests) for e in own]
                 )
+                note("period", loss=part, is_minor=first.is_minor)
                 yield [replace(each, is_minor=first.is_minor) for each in part.symptoms]
 
 
@@ -90,7 +91,8 @@ def _runs(harm: Harm, is_hit: Array) -> list[slice]:
     found, pending = [], [np.flatnonzero(is_hit)]
     while pending:
         hits = pending.pop()
-        if before := _hits_before_pause(harm, hits):
+        if pause_s := _clearest_pause_s(harm, hits):
+            before = np.searchsorted(harm.requests["start_s"][hits], pause_s[1])
             pending += hits[before:], hits[:before]
         else:
             found.append(slice(int(hits[0]), int(hits[-1]) + 1))
@@ -98,8 +100,8 @@ def _runs(harm: Harm, is_hit: Array) -> list[slice]:
 
 
 @rule
-def _hits_before_pause(harm: Harm, hits: Array) -> int:
-    """Return how many affected requests (`hits`) precede the clearest pause in a fault, or 0.
+def _clearest_pause_s(harm: Harm, hits: Array) -> tuple[float, float] | None:
+    """Return the start and end of the clearest pause between affected requests (`hits`), or None.
 
     Only healthy requests of the same operations prove a pause, and time alone does not.
     """
@@ -111,14 +113,16 @@ def _hits_before_pause(harm: Harm, hits: Array) -> int:
     is_release = np.isin(np.arange(1, len(hits)), firsts)
     is_long = gaps_s > np.where(is_release, STEP_S, QUIET_S)
     if not is_long.any():
-        return 0
+        return None
     chances = _chances(requests, hits)
     expected = np.cumsum(chances)
     spared = (expected[hits[1:] - 1] - expected[hits[:-1]]) * is_long
     at = int(spared.argmax())
     # The pause itself has lowered the chances, and the longest of many gaps is long anyway.
     missing = -len(hits) * math.log1p(-spared[at] / len(hits))
-    return at + 1 if missing >= MAX_SPARED + math.log(len(hits)) else 0
+    if missing < MAX_SPARED + math.log(len(hits)):
+        return None
+    return busy_until_s[at], requests["start_s"][hits[at + 1]]
 
 
 def _chances(requests: Array, hits: Array) -> Array:

@@ -17,7 +17,7 @@ from zerostate.trace_analysis.incidents.lifecycle.incident import (
     short_hash,
 )
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES
-from zerostate.trace_analysis.incidents.shared.decisions import rule
+from zerostate.trace_analysis.incidents.shared.decisions import note, rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     CERTAIN_SHARE,
@@ -152,9 +152,10 @@ class Round:
                 if at in owners
                 else self._new(incident, keys[at])
             )
-            self.records[record.id] = self._advanced(
-                _seen(record, incident, keys[at]), incident
-            )
+            seen = _seen(record, incident, keys[at])
+            if seen is not record:
+                note("incident", id=record.id, episodes=incident)
+            self.records[record.id] = self._advanced(seen, incident)
             result.append(incident.named(record.id))
         found, last_seen = {e.id for e in result}, {e.id: e for e in previous}
         for key, record in self.records.items():

@@ -73,6 +73,12 @@ def requirement(
     return _logged(function, decisive=False)
 
 
+def note(name: LiteralString, **values: object) -> None:
+    """Log a result that several rules have led to, such as a period or an incident."""
+    if LOGGER.isEnabledFor(logging.DEBUG):
+        LOGGER.debug(name, extra={"noted": values})
+
+
 def _logged(
     function: Callable[_Parameters, _Result], *, decisive: bool
 ) -> Callable[_Parameters, _Result]:

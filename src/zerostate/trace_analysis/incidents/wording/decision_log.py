@@ -1,12 +1,13 @@
 """The text of logged decisions.
 
 It has names, times and figures, but no messages or attribute values, because no deletion
-reaches the stack's log.
+reaches the stack's log. An incident gets its id last, so each line instead ends with a tag for
+each change that it concerns, and the note on the incident has both.
 """
 
 import logging
 import zlib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from functools import singledispatch
 from itertools import islice
@@ -16,7 +17,12 @@ import numpy as np
 
 from zerostate._base.redaction.messages import without_secrets
 from zerostate.trace_analysis.incidents.detector.materiality import Alarm
-from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Reason
+from zerostate.trace_analysis.incidents.detector.records import (
+    Change,
+    Hold,
+    Reason,
+    change_key,
+)
 from zerostate.trace_analysis.incidents.detector.silences import Gap
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
@@ -67,10 +73,20 @@ class _Description(NamedTuple):
 
 
 def describe(record: logging.LogRecord) -> bool:
-    """Format the rule call that a log record carries as its message. This is a logging filter."""
-    call = vars(record).pop("consultation", None)
-    if not isinstance(call, Consultation):
-        return True
+    """Format the rule call or note that a log record carries as its message.
+
+    This is a logging filter.
+    """
+    if call := vars(record).pop("consultation", None):
+        _describe_call(record, call)
+    elif values := vars(record).pop("noted", None):
+        texts = {name: _safe_description(each).text for name, each in values.items()}
+        record.args = record.msg, _listed(texts), _tags(values.values())
+        record.msg = "note %s: %s%s"
+    return True
+
+
+def _describe_call(record: logging.LogRecord, call: Consultation) -> None:
     arguments = {
         name.lstrip("_"): _safe_description(each)
         for name, each in call.arguments.items()
@@ -84,16 +100,48 @@ def describe(record: logging.LogRecord) -> bool:
         verdict=_safe_description(call.result).text or "nothing",
         applies=call.applies,
     )
-    inputs = "; ".join(f"{name}: {text}" for name, text in decision.inputs.items())
     record.decision = decision
-    record.msg = "rule %s %s: %s <- %s"
+    record.msg = "rule %s %s: %s <- %s%s"
     record.args = (
         call.rule,
         "decides" if call.applies else "passes",
         decision.verdict,
-        inputs,
+        _listed(decision.inputs),
+        _tags([*call.arguments.values(), call.result]),
     )
-    return True
+
+
+def _listed(texts: Mapping[str, str]) -> str:
+    return "; ".join(f"{name}: {text}" for name, text in texts.items())
+
+
+def _tags(values: Iterable[object]) -> str:
+    """Return a short form of the key of each change that the values stem from."""
+    keys = {key for each in values for key in _change_keys(each)}
+    return "".join(sorted(f" #{zlib.crc32(key.encode()):08x}" for key in keys))
+
+
+def _change_keys(value: object) -> Iterator[str]:
+    parts: Iterable[object] = ()
+    match value:
+        case Alarm():
+            yield change_key(value.track, value.step_s, value.step_start_s)
+        case Change():
+            yield value.key
+        case Episode():
+            yield from value.changes
+        case Symptom() | Situation():
+            parts = [value.change]
+        case SuspectedCause():
+            parts = [value.symptom]
+        case Loss() | Harm() | FaultGroup() | Case():
+            parts = value.symptoms
+        case Incident():
+            parts = value.episodes
+        case list() | tuple():
+            parts = value
+    for each in parts:
+        yield from _change_keys(each)
 
 
 def _safe_description(value: object) -> _Description:
@@ -264,9 +312,11 @@ def _loss(loss: Loss) -> _Description:
 
 @_description.register
 def _harm(harm: Harm) -> _Description:
+    service = harm.symptoms[0].series.service
     return _since(
-        "failures" if harm.error else "delays",
+        f"{service} {'failures' if harm.error else 'delays'}",
         harm.requests["start_s"][0],
+        last=harm.requests["start_s"][-1],
         requests=len(harm),
         abnormal=len(harm.abnormal),
         harmed_share=harm.harmed_share,
@@ -286,7 +336,7 @@ def _suspect(suspect: SuspectedCause) -> _Description:
 
 @_description.register
 def _group(group: FaultGroup) -> _Description:
-    return _since(group.server, group.start_s, impact=group.loss)
+    return _since(group.server, group.start_s, until=group.end_s, impact=group.loss)
 
 
 @_description.register
