@@ -2,7 +2,7 @@
 
 import pytest
 
-from kit.stack.incidents import causes
+from kit.stack.incidents import briefs, causes
 from kit.stack.recording import MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 
@@ -45,3 +45,11 @@ def test_stalls_and_failures_of_polls_are_reported_without_requests(fault, expec
     assert [
         (causes(e)[0], e["affectedRequests"]) for e in spans.incidents(400)
     ] == expected
+
+
+def test_mildly_slow_polls_after_a_stall_are_no_further_incident():
+    spans = Recording().serve("worker SELECT", range(300), **_QUERY)
+    spans.serve("worker SELECT", range(300, 400), 3, **_QUERY)
+    spans.serve("worker SELECT", range(400, 800), 0.3, **_QUERY)
+
+    assert briefs(spans.incidents(800)) == [("mysql", "recovered", 300, 402, 0, 0)]
