@@ -1,13 +1,19 @@
 """Tests of the log from which a conclusion can be retraced."""
 
+import ast
 import logging
+import re
 from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 
 from kit.stack.incidents import body_of
 from kit.stack.recording import Recording, records
+from kit.stack.spans import T0_NS
 from zerostate.trace_analysis.incidents.holds import rules as holds
+from zerostate.trace_analysis.incidents.reasons import sources
 from zerostate.trace_analysis.incidents.reasons.sources import SOURCES
 from zerostate.trace_analysis.incidents.shared.decisions import LOGGER, RULES, rule
 from zerostate.trace_analysis.incidents.wording.decision_log import describe
@@ -29,7 +35,11 @@ def _evaluate():
 def decisions(caplog):
     with caplog.at_level(logging.DEBUG, LOGGER.name):
         _evaluate()
-    return [record.decision for record in caplog.records]
+    return _decisions_in(caplog)
+
+
+def _decisions_in(caplog):
+    return [each.decision for each in caplog.records if hasattr(each, "decision")]
 
 
 def _deciding(decisions, name):
@@ -57,8 +67,104 @@ def test_log_has_rejected_alarms_and_holds(decisions):
 def test_rule_that_finds_nothing_is_logged_without_deciding(decisions):
     own = [each for each in decisions if each.rule == "reasons.restarts.crash_loop"]
 
-    assert {(each.verdict, each.applies) for each in own} == {("nothing", False)}
+    assert {each.applies for each in own} == {False}
+    assert own[0].verdict.endswith("(restarts=0, processes=0)")
     assert {each.rule for each in decisions} < RULES.keys()
+
+
+def _lock(caplog):
+    """Log the diagnosis of a stalled database, and of an unrelated outage."""
+    spans = Recording()
+    for at in range(700):
+        spans.query("web GET", at, 3 if 300 <= at < 360 else 0.08)
+        spans.add("blog GET", at, error="no" if 600 <= at < 640 else None)
+    with caplog.at_level(logging.DEBUG, LOGGER.name):
+        return spans.incidents(700)
+
+
+def test_every_source_of_evidence_logs_why_it_finds_nothing(caplog):
+    _lock(caplog)
+
+    empty = [
+        each
+        for each in _decisions_in(caplog)
+        if each.rule.startswith("reasons.") and not each.applies
+    ]
+    assert len({each.rule for each in empty}) >= len(SOURCES)
+    assert [e for e in empty if not e.verdict.startswith("nothing, because ")] == []
+
+
+def test_unmet_conditions_are_literals():
+    conditions = [
+        node.args[0]
+        for path in Path(sources.__file__).parents[1].rglob("*.py")
+        if "unmet(" in (text := path.read_text())
+        for node in ast.walk(ast.parse(text))
+        if isinstance(node, ast.Call) and ast.unparse(node.func) == "unmet"
+    ]
+
+    assert {type(each) for each in conditions} == {ast.Constant}
+
+
+def _lines_of(incident, lines):
+    """Return the lines that share a tag with the note on an incident."""
+    heading = f"note incident: id: {incident['id']}"
+    *_, noted = (each for each in lines if each.startswith(heading))
+    tags = re.findall(r"#\w+", noted)
+    return [each for each in lines if any(tag in each for tag in tags)]
+
+
+def test_id_of_an_incident_leads_to_its_lines_in_every_stage(caplog):
+    lock, _ = _lock(caplog)
+
+    lines = _lines_of(lock, caplog.messages)
+
+    assert {each.split()[1] for each in lines} >= {
+        "detector.materiality.is_material",
+        "grouping.periods.clearest_pause_s",
+        "search.cover.choose",
+        "reasons.tables.slow_table",
+        "lifecycle.stalls.judge",
+    }
+    [choice] = {each for each in lines if "search.cover.choose" in each}
+    assert "decides: [mysql]" in choice
+
+
+def _time(at_s):
+    return f"{datetime.fromtimestamp(T0_NS // 10**9 + at_s, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def test_log_has_the_times_of_cuts_and_periods(caplog):
+    spans = Recording()
+    for at in range(700):
+        spans.query(
+            "web GET", at, 3 if 500 <= at < 560 else 0.24 if at >= 300 else 0.08
+        )
+    with caplog.at_level(logging.DEBUG, LOGGER.name):
+        spans.incidents(700)
+
+    peak = f"web delays from {_time(500)} (last={_time(559)}"
+    steps = [
+        e for e in _decisions_in(caplog) if e.rule.endswith(".is_step") and e.applies
+    ]
+    assert any(each.inputs["peak"].startswith(peak) for each in steps)
+    assert any(
+        each.startswith("note period") and f"{_time(500)} (until={_time(562)}" in each
+        for each in caplog.messages
+    )
+
+
+def test_log_has_the_times_of_a_pause(caplog):
+    spans = Recording()
+    for at in range(600):
+        error = "refused" if 300 <= at < 360 or 380 <= at < 440 else None
+        release = {"service.version": "1" if at < 380 else "2"}
+        spans.query("web GET", at, error=error, resource=release)
+    with caplog.at_level(logging.DEBUG, LOGGER.name):
+        spans.incidents(600)
+
+    pause = _deciding(_decisions_in(caplog), "grouping.periods.clearest_pause_s")
+    assert pause.verdict == f"[{_time(359)}, {_time(380)}]"
 
 
 def test_logging_changes_no_result_and_quotes_no_message(caplog):
@@ -111,7 +217,7 @@ def test_log_masks_secrets_in_names(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.DEBUG, LOGGER.name):
         spans.incidents(400)
 
-    logged = caplog.text + str([record.decision for record in caplog.records])
+    logged = caplog.text + str(_decisions_in(caplog))
     assert logged.count("hunter") == 0
     assert "password=REDACTED" in caplog.text
 
