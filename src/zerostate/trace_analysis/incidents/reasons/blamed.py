@@ -16,7 +16,7 @@ from zerostate.trace_analysis.incidents.shared.facts import fact
 @rule
 def blamed_value(case: Case) -> Reasons:
     """Yield the evidence on which the search blamed a version, instance, host, zone, cache or DNS."""
-    _, server, mechanism, values, proof = case.suspect
+    _, server, mechanism, values, proof, _ = case.suspect
     if mechanism is Mechanism.CACHE_MISSES and proof:
         yield Reason(
             mechanism,

@@ -35,7 +35,7 @@ _MAX_SOURCE_CHARS: Final = 60
 @rule
 def slower_line(case: Case) -> Reasons:
     main = case.main
-    if case.suspect.mechanism is Mechanism.STALLED_CALLER:
+    if case.suspect.mechanism in (Mechanism.STALLED_CALLER, Mechanism.MORE_LOAD):
         # The line that always took longest then grows most.
         return unmet("everything in the service is slower")
     if main.effect is not Effect.SLOW or main.series.signal not in (

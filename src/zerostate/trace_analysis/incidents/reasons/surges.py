@@ -5,11 +5,11 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
+from zerostate.trace_analysis.incidents.impact.load import new_demand
 from zerostate.trace_analysis.incidents.impact.losses import MAX_SPARED
 from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import (
     evidence,
-    rate_evidence,
 )
 from zerostate.trace_analysis.incidents.reasons.attributes import candidates, is_result
 from zerostate.trace_analysis.incidents.reasons.case import (
@@ -18,24 +18,16 @@ from zerostate.trace_analysis.incidents.reasons.case import (
     of_service,
     pattern_of,
 )
-from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
+from zerostate.trace_analysis.incidents.shared.decisions import Unmet, rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
-    MIN_AFFECTED,
-    MIN_BASELINE,
-    MIN_PERIOD_EVIDENCE,
-    MIN_RISK_RATIO,
     MOST_SHARE,
-    ONSET_S,
 )
 
 _MIN_EVIDENCE: Final = 12.0
 
 _MAX_USUAL_SHARE: Final = 0.3
-
-_MIN_BUSY_RATIO: Final = 0.8
-"""A route that has no request in flight for much of the time does not keep its service busy."""
 
 
 @rule
@@ -91,60 +83,15 @@ def surge(case: Case) -> Reasons:
 
 @rule
 def expensive_route(case: Case) -> Reasons:
-    """Yield the route that was called far more often, and took most of a service's time.
-
-    A route that only became slower may be a victim itself.
-    """
+    """Yield the route that was called far more often, and took most of a service's time."""
     timeline, service = case.timeline, case.service
-    start_s, end_s = case.periods.during_s
-    rows = timeline.served({service}, -np.inf, end_s)
-    rows = rows[~(rows["is_open_ended"] | rows["is_orphan"] | np.isnan(rows["time_s"]))]
-    is_during = rows["start_s"] + rows["request_time_s"] >= start_s
-    during, before = rows[is_during], rows[~is_during]
-    if min(len(during), len(before)) < MIN_BASELINE:
-        return unmet(
-            "there are too few requests", during=len(during), before=len(before)
-        )
-    busy_s, usual_s = (
-        np.bincount(
-            e["series"], e["request_time_s"] * e["weight"], len(timeline.series)
-        )
-        for e in (during, before)
+    demand = case.suspect.demand or new_demand(
+        timeline, service, *case.periods.during_s
     )
-    code = int(busy_s.argmax())
-    own = during[during["series"] == code]
-    if len(own) < MIN_AFFECTED or not (busy_s.any() and usual_s.any()):
-        return unmet("the busiest route has too few requests", requests=len(own))
-    # Against the other requests, so that a burst of all traffic singles out no route.
-    counts = len(own), int(np.count_nonzero(before["series"] == code))
-    totals = len(during), len(before)
-    is_more_frequent = (
-        counts[0] * totals[1] >= MIN_RISK_RATIO * counts[1] * totals[0]
-        and rate_evidence(counts, totals) >= MIN_PERIOD_EVIDENCE
-    )
-    share, usual_share = (float(e[code] / e.sum()) for e in (busy_s, usual_s))
-    # Requests that fail before they are routed only seem to be those of another route.
-    is_more_frequent &= "/" in timeline.series[code].operation or bool(
-        own["request_failed"].mean() < CERTAIN_SHARE
-    )
-    is_occupying = (
-        share >= CERTAIN_SHARE
-        and busy_s[code] >= _MIN_BUSY_RATIO * (end_s - start_s)
-        and own["start_s"][0] <= start_s + ONSET_S
-    )
-    if not is_more_frequent:
-        return unmet(
-            "the busiest route is not called far more often",
-            during=counts[0],
-            before=counts[1],
-        )
-    if not is_occupying:
-        return unmet(
-            "the busiest route does not occupy the service from the start",
-            share=share,
-            busy_s=busy_s[code],
-        )
-    operation = timeline.series[code].operation
+    if isinstance(demand, Unmet):
+        return demand
+    own, share, usual_share = demand
+    operation = timeline.series[own["series"][0]].operation
     served = of_service(timeline.origins[own["origin"][0]])
     yield Reason(
         "route",

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis import conventions
+from zerostate.trace_analysis.incidents.impact.load import Demand, new_demand
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import (
     Symptom,
@@ -72,6 +73,19 @@ def lack_of_descriptors(scene: Scene, loss: Loss) -> SuspectedCause | None:
     )
     has_error = fails_with(scene.timeline, symptom, conventions.DESCRIPTOR_ERRORS)
     return _caller(loss, None) if is_unanswered and has_error else None
+
+
+@rule
+def starvation(scene: Scene, loss: Loss) -> SuspectedCause | None:
+    """Blame a slow service's load if a surge of requests to one route kept it busy."""
+    service, core = loss.series.service, loss.core
+    is_slow_itself = any(e.series.server == service for e in scene.concurrent(loss))
+    if not (loss.is_delay and is_slow_itself):
+        return None
+    demand = new_demand(scene.timeline, service, core.start_s, core.end_s)
+    if not isinstance(demand, Demand):
+        return None
+    return SuspectedCause(core.main, service, Mechanism.MORE_LOAD, demand=demand)
 
 
 @rule

@@ -84,6 +84,7 @@ _SOURCES: Final = (
     _Source(_each(callers.lack_of_descriptors), is_conclusive=True),
     _Source(_each(releases.release)),
     _Source(infrastructure.cache_misses, is_conclusive=True),
+    _Source(_each(callers.starvation), is_conclusive=True),
     _Source(_each(callers.saturation)),
     _Source(_each(callers.network_delay)),
     _Source(_each(callers.exhausted_pool)),

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from zerostate.trace_analysis.incidents.impact.load import Demand
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.saturation import (
@@ -59,6 +60,7 @@ class SuspectedCause(NamedTuple):
     mechanism: Mechanism | None = None
     values: tuple[str, ...] = ()
     proof: Confinement | None = None
+    demand: Demand | None = None
 
     @property
     def value(self) -> str:

@@ -118,7 +118,6 @@ _MECHANISMS: Final = {
     " so its event loop, CPU or network is at fault.",
     "by_general_slowdown": "Most parts of its requests slowed down together, which points to"
     " its process, its host or its network rather than to one callee.",
-    # Only in episodes that earlier releases stored.
     "by_more_load": "It spent most of its time on the added requests of one route.",
     "by_stopped": "Its callers failed, and it recorded no span for their calls.",
     "by_hanging": "It served other requests, but these calls timed out without a server span.",

@@ -114,6 +114,21 @@ def test_route_that_occupies_its_service_is_blamed_instead_of_the_database():
 
 
 @pytest.mark.parametrize(
+    ("query_s", "own_s"), [((0.05, 2), (0.016, 0.08)), ((0.024, 0.6), (0.016, 0.4))]
+)
+def test_load_of_one_route_explains_the_slow_queries_of_the_others(query_s, own_s):
+    spans = Recording()
+    for at in range(400):
+        _serve(spans, at, {"users": query_s[at >= 300]}, own_s=own_s[at >= 300])
+    for at in range(300, 400, 4):
+        _serve(spans, at, {}, own_s=40, route="export")
+
+    found = examine(spans)
+
+    assert (found.cause, mechanism(found.incident)) == ("web", "more_load")
+
+
+@pytest.mark.parametrize(
     ("is_linked", "resumed_s", "count"),
     [(True, 700, 1), (False, 700, 2), (True, 1_100, 2)],
 )
