@@ -13,7 +13,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import EXPLAINED_S
 _REASONS: Final = {
     "minor": define(
         "held_as_minor",
-        "Its spans show only a few stray requests, or delays that nobody notices. It is"
+        "Its spans show only scattered minor delays, or delays that nobody notices. It is"
         " examined again while it lasts.",
     ),
     "warm_up": define(

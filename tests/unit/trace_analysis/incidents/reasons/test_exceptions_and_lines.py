@@ -124,5 +124,13 @@ def test_line_whose_time_grew_is_a_reason():
     assert found.traces("line") == list(FAULT)
 
 
+def test_line_is_no_reason_if_another_route_occupies_the_service():
+    spans = _profiled(4)
+    for at in range(FAULT[0], FAULT[-1], 2):
+        spans.add("web GET /export", at, 30)
+
+    assert examine(spans).reasons.keys() == {"route"}
+
+
 def test_line_that_explains_little_of_the_added_time_is_no_reason():
     assert examine(_profiled(1)).reasons == {}

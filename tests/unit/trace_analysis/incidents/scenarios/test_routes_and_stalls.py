@@ -6,7 +6,7 @@ import pytest
 
 from kit.stack.incidents import watched
 from kit.stack.task_network import Network
-from unit.trace_analysis.incidents.scenarios.test_excuses_and_blame import _blamed
+from unit.trace_analysis.incidents.scenarios.test_causes_among_peers import _blamed
 from unit.trace_analysis.incidents.scenarios.test_peer_incidents import (
     _CRASH,
     _END_S,

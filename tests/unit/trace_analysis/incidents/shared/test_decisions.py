@@ -94,6 +94,13 @@ def test_every_source_of_evidence_logs_why_it_finds_nothing(caplog):
     assert [e for e in empty if not e.verdict.startswith("nothing, because ")] == []
 
 
+def test_every_logged_value_has_a_description(decisions, caplog):
+    _lock(caplog)
+
+    texts = [*map(str, decisions), *caplog.messages]
+    assert [each for each in texts if re.search(r"<\w+Error>", each)] == []
+
+
 def test_unmet_conditions_are_literals():
     conditions = [
         node.args[0]

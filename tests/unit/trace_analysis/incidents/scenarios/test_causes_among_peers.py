@@ -1,4 +1,4 @@
-"""Tests of what excuses a peer's symptoms, and of what shifts the blame for them."""
+"""Tests of when a peer's symptoms are harmless, and when another peer is their cause."""
 
 import pytest
 
