@@ -4,6 +4,7 @@ import argparse
 import asyncio
 import sys
 from collections import Counter
+from functools import cache
 from typing import NamedTuple
 
 from conformance.limits import LIMITS, Limit
@@ -27,9 +28,17 @@ SCENARIO_QUESTIONS = (
 
 
 class Result(NamedTuple):
+    """The findings about a setup.
+
+    Attributes:
+        gaps: The kinds of the application's gaps.
+        all_gaps: The gaps of the application and its proxy, as the API returns them.
+    """
+
     answers: list[Answer]
     gaps: frozenset[str]
     limits: list[Limit]
+    all_gaps: list[dict]
 
     def verdict(self, answer: Answer) -> str:
         if answer.is_right:
@@ -52,6 +61,8 @@ async def examine(setup: Setup) -> Result:
     # Each part has its own stack, because views round their time range to minutes.
     async with views_of(recorded, phases["scenario"]) as views:
         gaps = await views.gaps()
+        unfiltered = await views.get("gaps")
+        assert unfiltered["complete"]
         for ask in SCENARIO_QUESTIONS:
             answers += [answer async for answer in ask(recorded, views)]
     if "outage" in phases:
@@ -63,7 +74,14 @@ async def examine(setup: Setup) -> Result:
         answers.append(
             Answer("gaps/after the remedy", sorted(gaps & {*setup.remedy}), [])
         )
-    return Result(answers, gaps, [each for each in LIMITS if setup.name in each.setups])
+    limits = [each for each in LIMITS if setup.name in each.setups]
+    return Result(answers, gaps, limits, unfiltered["gaps"])
+
+
+@cache
+def result_of(name: str) -> Result:
+    """Examine a setup, once per process."""
+    return asyncio.run(examine(load_setups()[name]))
 
 
 def _needless(gaps: frozenset[str], answers: list[Answer]) -> list[str]:
@@ -87,7 +105,7 @@ def main() -> None:
     for name in parser.parse_args().setups or recorded:
         if name not in recorded:
             parser.error(f"{name} has no recording; choose from {recorded}")
-        result = asyncio.run(examine(setups[name]))
+        result = result_of(name)
         verdicts = Counter(map(result.verdict, result.answers))
         total += verdicts
         gaps = ", ".join(sorted(result.gaps)) or "none"

@@ -1,14 +1,11 @@
 """The command that writes the suite's results into the manual."""
 
-import asyncio
 import re
 from collections import defaultdict
 
-from conformance.answers import Result, examine
+from conformance.answers import Result, result_of
 from conformance.limits import LIMITS, Limit
-from conformance.recorded import Recorded
 from conformance.setups import ROOT, SERVICE, Setup, load_setups
-from conformance.views import views_of
 
 PAGE = ROOT / "docs/reference/frameworks.md"
 COMMAND = "PYTHONPATH=tests .venv/bin/python -m conformance.table"
@@ -29,16 +26,7 @@ COLUMNS = {
 """The names of the answers behind each column."""
 
 
-async def gaps_of(setup: Setup) -> list[dict]:
-    """Return the gaps of the application and its proxy."""
-    recorded = Recorded(setup)
-    async with views_of(recorded, recorded.phases["scenario"]) as views:
-        response = await views.get("gaps")
-    assert response["complete"]
-    return response["gaps"]
-
-
-async def render() -> str:
+def render() -> str:
     """Return the page, with current results after its introduction."""
     setups = sorted(load_setups().values(), key=lambda setup: setup.title.lower())
     results = []
@@ -46,10 +34,10 @@ async def render() -> str:
     for setup in setups:
         if setup.remedies:
             continue
-        result = await examine(setup)
+        result = result_of(setup.name)
         cells = [_cell(result, pattern) for pattern in COLUMNS.values()]
         results.append([setup.title, setup.versions, *cells])
-        for remedy in (await _remedies(setup, setups)).items():
+        for remedy in _remedies(setup, setups).items():
             titles[remedy].append(setup.title)
     remedies = [
         ["; ".join(names), f"`{kind}`", text] for (kind, text), names in titles.items()
@@ -73,13 +61,13 @@ def _titles(limit: Limit) -> str:
     return "; ".join(dict.fromkeys(each.title for each in originals))
 
 
-async def _remedies(setup: Setup, setups: list[Setup]) -> dict[str, str]:
+def _remedies(setup: Setup, setups: list[Setup]) -> dict[str, str]:
     """Return the stack's remedies, and those of a variant for what the stack cannot notice."""
     remedies = {}
     for variant in setups:
         if variant.remedies == setup.name:
             remedies |= variant.remedy
-    for gap in await gaps_of(setup):
+    for gap in result_of(setup.name).all_gaps:
         if gap["service"] == SERVICE:
             remedies[gap["kind"]] = gap["remedy"]
     return remedies
@@ -103,4 +91,4 @@ def _table(header: list[str], rows: list[list[str]]) -> str:
 
 
 if __name__ == "__main__":
-    PAGE.write_text(asyncio.run(render()))
+    PAGE.write_text(render())
