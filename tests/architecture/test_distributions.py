@@ -8,13 +8,10 @@ import tarfile
 import zipfile
 from email.parser import Parser
 from importlib.machinery import EXTENSION_SUFFIXES
-from pathlib import Path
 
 import pytest
 
 from architecture.repository import ROOT, committed_files
-from kit.build_cache import built_once
-from zerostate.compiled import finder
 
 GENERATED_FILES = {"PKG-INFO", "setup.cfg", "src/zerostate.egg-info/SOURCES.txt"}
 SDIST_ONLY_SUFFIXES = ("responses.d.ts", ".proto", ".yaml")
@@ -31,33 +28,21 @@ def distributions(tmp_path_factory):
         copy = folder / "source" / name
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, copy)
-    compiler = ROOT / "tools/environment/quick_cc.sh"
-
-    def build(compiled):
-        subprocess.run(
-            [
-                *(sys.executable, "-m", "build", "--no-isolation"),
-                *("--outdir", folder, folder / "source"),
-            ],
-            env=os.environ
-            | {"CC": str(compiler), "ZEROSTATE_COMPILED_IN": str(compiled)},
-            check=True,
-            stdout=subprocess.DEVNULL,
-        )
-
-    def build_and_keep_compiled(compiled):
-        build(compiled)
-        with zipfile.ZipFile(next(folder.glob("*.whl"))) as archive:
-            for name in archive.namelist():
-                if name.endswith(tuple(EXTENSION_SUFFIXES)):
-                    (compiled / Path(name).name).write_bytes(archive.read(name))
-
-    # Compilation takes three quarters of the time, and depends only on these.
-    inputs = [ROOT / "setup.py", ROOT / "requirements/dev.lock", compiler]
-    inputs += [Path(finder.__file__), *finder.sources()]
-    compiled = built_once("compiled", inputs, build_and_keep_compiled)
-    if not any(folder.glob("*.whl")):
-        build(compiled)
+    # Compilation would take three quarters of the time. The build reuses the modules of
+    # `make setup`, unless their sources have changed.
+    variables = {
+        "CC": str(ROOT / "tools/environment/quick_cc.sh"),
+        "ZEROSTATE_COMPILED_IN": str(ROOT / "src/zerostate/compiled"),
+    }
+    subprocess.run(
+        [
+            *(sys.executable, "-m", "build", "--no-isolation"),
+            *("--outdir", folder, folder / "source"),
+        ],
+        env=os.environ | variables,
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
     return folder
 
 
