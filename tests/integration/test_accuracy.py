@@ -12,6 +12,22 @@ COMMAND = (sys.executable, "-m", "benchmarks.accuracy.score", "tests/data/accura
 VERDICT = re.compile(r"^  (right|no reason|wrong place|missed) ", re.MULTILINE)
 
 
+def _score(*options):
+    return subprocess.check_output(
+        [*COMMAND, "--details", *options], cwd=ROOT, text=True
+    )
+
+
+@pytest.fixture(scope="module")
+def imported():
+    return _score("--mode", "imported", "--rules")
+
+
+@pytest.fixture(scope="module")
+def live():
+    return _score("--mode", "live")
+
+
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("mode", "verdicts", "total"),
@@ -21,19 +37,14 @@ VERDICT = re.compile(r"^  (right|no reason|wrong place|missed) ", re.MULTILINE)
     ],
     ids=["imported", "live"],
 )
-def test_shop_recording_has_the_expected_scores(mode, verdicts, total):
-    command = [*COMMAND, "--mode", mode, "--details"]
+def test_shop_recording_has_the_expected_scores(request, mode, verdicts, total):
+    output = request.getfixturevalue(mode)
 
-    output = subprocess.check_output(command, cwd=ROOT, text=True)
-
+    rows = [line.split() for line in output.splitlines() if line.startswith("total ")]
     assert VERDICT.findall(output) == verdicts, output
-    assert output.splitlines()[-1].split() == ["total", mode, *total.split()], output
+    assert rows == [["total", mode, *total.split()]], output
 
 
-def test_rules_option_counts_the_decisions_of_the_evaluator():
-    command = [*COMMAND, "--mode", "imported", "--rules"]
-
-    output = subprocess.check_output(command, cwd=ROOT, text=True)
-
-    assert re.search(r"^\S+ +[1-9]\d* +[1-9]\d*$", output, re.MULTILINE), output
-    assert "Rules that never decide: " in output
+def test_rules_option_counts_the_decisions_of_the_evaluator(imported):
+    assert re.search(r"^\S+ +[1-9]\d* +[1-9]\d*$", imported, re.MULTILINE), imported
+    assert "Rules that never decide: " in imported
