@@ -1,7 +1,9 @@
 """A peer running released code and a current peer pay each other for tasks and jobs."""
 
 import json
+import os
 import shutil
+import signal
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
@@ -13,6 +15,7 @@ from architecture.repository import ROOT
 from kit.build_cache import built_once
 from kit.export.receiver import Receiver
 from kit.node.task_world import TASKS
+from kit.processes import released_commands
 from kit.processes.nodes import (
     RUN,
     http_get,
@@ -58,8 +61,35 @@ def installation(commit, tmp_path):
     return tool.Installation(commit, prefix, tmp_path)
 
 
+@pytest.fixture
+def run_released(installation):
+    """Return a function that runs a command of the release, and returns its JSON output."""
+
+    def run(*arguments):
+        print(
+            json.dumps([*map(str, arguments), "--json"]), file=server.stdin, flush=True
+        )
+        code, output = json.loads(server.stdout.readline())
+        assert code == 0, output
+        return json.loads(output)
+
+    with subprocess.Popen(
+        [installation.python, "-P", released_commands.__file__],
+        cwd=installation.cwd,
+        env=installation.environ,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    ) as server:
+        # A peer that started now would compile the same modules to bytecode.
+        assert server.stdout.readline() == "ready\n"
+        yield run
+        os.killpg(server.pid, signal.SIGKILL)
+
+
 def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
-    commit, installation, tmp_path
+    commit, installation, run_released, tmp_path
 ):
     def run_current(*arguments):
         code, output, errors = zerostate(*arguments, "--json", cwd=tmp_path)
@@ -99,7 +129,7 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
         bob = ready_line(servers.enter_context(running(*arguments, cwd=tmp_path)))
         poll_until_status(bob["ops"], "/readyz", 200)
 
-        cli = {"alice": installation.zerostate, "bob": run_current}
+        cli = {"alice": run_released, "bob": run_current}
         payments = {}
         for payer, payee in (("alice", "bob"), ("bob", "alice")):
             report = cli[payer](
