@@ -20,7 +20,7 @@ def open_hosts(request):
     return host_opener(request.param)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def clickhouse_addresses(tmp_path_factory):
     """Start a ClickHouse server and yield a factory for fresh database addresses."""
     if sys.platform == "win32":
