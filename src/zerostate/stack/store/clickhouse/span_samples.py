@@ -2,17 +2,18 @@
 
 # ruff: noqa: S608  # statements contain only our own names, numbers and hex digits
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from threading import Lock
 from time import monotonic
-from typing import Final, cast, final
+from typing import TYPE_CHECKING, Final, cast, final
 
 from sqlglot import exp
 from typing_extensions import override
 
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities import period_sample as rule
+from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.clickhouse.conditions import ended_since
 from zerostate.stack.store.clickhouse.fields import KIND, to_clickhouse_sql
 from zerostate.stack.store.clickhouse.intervals import (
@@ -24,12 +25,16 @@ from zerostate.stack.store.clickhouse.intervals import (
 from zerostate.stack.store.clickhouse.metrics import FAILED, MINUTE
 from zerostate.stack.store.clickhouse.minutes import SETTLE_S
 from zerostate.stack.store.clickhouse.schema import TRACES
+from zerostate.stack.store.clickhouse.span_reading import sampled_spans, weighted_spans
 from zerostate.stack.store.clickhouse.table import ClickHouseBackend
 from zerostate.stack.store.clickhouse.views import MINUTES
-from zerostate.stack.store.queries.backend import BackendSnapshot
-from zerostate.stack.store.queries.span_samples import Run, SqlSamples, weighted_spans
+from zerostate.stack.store.queries.backend import BackendSelection, BackendSnapshot
+from zerostate.stack.store.queries.span_samples import Run, SqlSamples
 from zerostate.trace_analysis.incidents.measure.spans import Spans
 from zerostate.trace_analysis.requests.roles import ID_IN_NAME
+
+if TYPE_CHECKING:
+    from zerostate.stack.store.clickhouse.selection import ClickHouseSelection
 
 _RECOUNTED_ROWS_PER_S: Final = 10**6
 """Limits how often the entire table is counted. The server is about 100 times as fast."""
@@ -94,6 +99,19 @@ class ClickHouseSamples(SqlSamples):
             if counts != self._counts:
                 self._counts = counts
             return self._counts
+
+    @override
+    def read_traces(
+        self, trace_ids: Sequence[bytes], snapshot: BackendSnapshot
+    ) -> Spans:
+        backend = cast("ClickHouseBackend", snapshot)
+        return sampled_spans(backend.of_traces(trace_ids), BUCKETS)
+
+    @override
+    def read(
+        self, selection: BackendSelection, _times: tuple[int, int], buckets: int, /
+    ) -> Spans:
+        return sampled_spans(cast("ClickHouseSelection", selection), buckets)
 
     @override
     def read_period(

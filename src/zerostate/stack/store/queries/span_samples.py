@@ -2,46 +2,33 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from functools import cache, partial
+from functools import partial
 from time import monotonic
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 from sqlglot import exp, parse_one
 
 from zerostate._base.caches import memoise
-from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.otlp import StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.period_sample import (
     id_columns,
-)
-from zerostate.stack.store.capabilities.span_samples import (
-    BUCKETS,
 )
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.queries.backend import (
     SPANS,
     BackendSelection,
     BackendSnapshot,
-    Columns,
     TooManySpansError,
 )
-from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.span_facts import (
-    SERVER_KEYS,
-    SPAN_KEYS,
     Readers,
-    attribute_of_fact,
     distinct_facts,
-    distinct_rows,
 )
-from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
-from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.incidents.measure.spans import (
-    ORIGIN_KEYS,
     SPAN,
     Array,
     Origin,
@@ -52,7 +39,6 @@ from zerostate.trace_analysis.incidents.measure.spans import (
     span_keys,
 )
 from zerostate.trace_analysis.requests.senders.standard_form import SpanFacts
-from zerostate.trace_analysis.sender_conventions import STATUS_SPELLINGS
 from zerostate.units import NS_PER_S
 
 MAX_SAMPLED_SPANS: Final = 1_000_000
@@ -65,19 +51,8 @@ _SHAPE_CACHE_BYTES: Final = 4 * 10**6
 _MAX_CACHED_SHAPES: Final = 2_000
 """About as many as fit. More would only evict each other, at twice the cost of reading them."""
 
-_NUMERIC_KEYS: Final = frozenset(
-    (*keys.PEER_KEYS["port"], *keys.PEER_KEYS["database"], *keys.STATUS_KEYS)
-) | {
-    ORIGIN_KEYS["process"][-1],
-    keys.NETWORK_KEYS["fuel"],
-    keys.NETWORK_KEYS["attempt"],
-    *keys.CODE_LINE,
-    *STATUS_SPELLINGS,
-}
-_RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in each)
-
-_LINKS: Final = pa.list_(pa.struct({"trace_id": pa.binary(), "span_id": pa.binary()}))
-_BUCKET: Final = "substring(hex(trace_id), 29, 4)"
+BUCKET: Final = "substring(hex(trace_id), 29, 4)"
+"""The SQL of a trace's sampling bucket, as four hexadecimal digits."""
 
 _Result = TypeVar("_Result")
 
@@ -94,7 +69,7 @@ class Converted(NamedTuple):
 
 
 class SqlSamples(ABC):
-    """The ``read`` methods, which a backend may override, run in a query thread."""
+    """The ``read`` methods run in a query thread."""
 
     def __init__(self, run: Run) -> None:
         self._run = run
@@ -117,9 +92,11 @@ class SqlSamples(ABC):
         )
 
     async def matches(self, spans: SpanRange, limit: int) -> list[tuple[bytes, bytes]]:
-        statement = _parse(
+        statement = parse_one(
             f"SELECT trace_id, span_id FROM {SPANS}"  # noqa: S608  # our own names
-            f" ORDER BY {_BUCKET}, trace_id, span_id LIMIT {limit}"
+            f" ORDER BY {BUCKET}, trace_id, span_id LIMIT {limit}",
+            dialect="duckdb",
+            into=exp.Select,
         )
         return await self._query(
             lambda each: each.select_range(
@@ -132,111 +109,21 @@ class SqlSamples(ABC):
             return Spans.of(())
         return await self._query(partial(self.read_traces, trace_ids))
 
+    @abstractmethod
     def read_traces(
         self, trace_ids: Sequence[bytes], snapshot: BackendSnapshot
-    ) -> Spans:
-        return _spans(snapshot.of_traces(trace_ids), BUCKETS)
+    ) -> Spans: ...
 
+    @abstractmethod
     def read(
-        self, selection: BackendSelection, _times: tuple[int, int], buckets: int, /
-    ) -> Spans:
-        return _spans(selection, buckets)
+        self, selection: BackendSelection, times: tuple[int, int], buckets: int, /
+    ) -> Spans: ...
 
     async def _query(self, query: Callable[[BackendSnapshot], _Result]) -> _Result:
         result: _Result = await self._run(
             lambda each: query(each.with_deadline(monotonic() + DEFAULT_TIMEOUT_S))
         )
         return result
-
-
-def _parse(text: str) -> exp.Select:
-    return parse_one(text, dialect="duckdb", into=exp.Select)
-
-
-def _text(columns: dict[str, Column], scope: Scope, key: str) -> str:
-    """Add the columns of an attribute, and return an expression of its value as text."""
-    name = f"c{len(columns)}"
-    attribute = attribute_of_fact(key) if scope is Scope.SPAN else Attribute(scope, key)
-    columns[name] = Column(attribute, Type.STRING, is_label=True)
-    if key not in _NUMERIC_KEYS:
-        return name
-    columns[f"{name}n"] = Column(attribute, Type.NUMBER, is_label=True)
-    return f"coalesce({name}, CAST(TRY_CAST({name}n AS BIGINT) AS TEXT))"
-
-
-def _text_expressions(columns: dict[str, Column]) -> list[str]:
-    """Return the SQL of a span's labels, and add the attributes that it reads to `columns`."""
-    is_failed = f"status = {int(StatusCode.ERROR)}"
-    is_call = f"kind <> {int(SpanKind.SERVER)}"
-    texts = ["operation", "scope_name", f"CASE WHEN {is_failed} THEN status_text END"]
-    for key in SPAN_KEYS:
-        text = _text(columns, Scope.SPAN, key)
-        texts.append(
-            text if key in SERVER_KEYS else f"CASE WHEN {is_call} THEN {text} END"
-        )
-    resource = (_text(columns, Scope.RESOURCE, key) for key in _RESOURCE_KEYS)
-    return [*texts, "service", *resource]
-
-
-@cache
-def _spans_query(
-    buckets: int, factor: str = ""
-) -> tuple[exp.Select, Columns, pa.Schema]:
-    columns = {
-        "span_weight": Column(Field(Intrinsic.WEIGHT), Type.NUMBER),
-        "status_text": Column(Field(Intrinsic.STATUS_MESSAGE), Type.STRING),
-        "scope_name": Column(Field(Intrinsic.INSTRUMENTATION_NAME), Type.STRING),
-    }
-    fields = {
-        "trace_id": pa.binary(),
-        "span_id": pa.binary(),
-        "parent_id": pa.binary(),
-        "start_ns": pa.uint64(),
-        "duration_ns": pa.int64(),
-        "span_weight": pa.float64(),
-        "kind": pa.int64(),
-        "status": pa.int64(),
-        "links": _LINKS,
-    }
-    if factor:
-        fields[factor] = pa.float64()
-    selected = list(fields)
-    for number, expression in enumerate(_text_expressions(columns)):
-        selected.append(f"{expression} AS t{number}")
-        fields[f"t{number}"] = pa.string()
-    where = f"WHERE {_BUCKET} < '{buckets:04X}'" if buckets < BUCKETS else ""
-    limit = "" if factor else f"LIMIT {MAX_SAMPLED_SPANS + 1}"
-    statement = _parse(f"SELECT {', '.join(selected)} FROM {SPANS} {where} {limit}")  # noqa: S608  # our own names
-    return statement, columns, pa.schema(fields)
-
-
-def _spans(selection: BackendSelection, buckets: int) -> Spans:
-    table = selection.table(*_spans_query(buckets))
-    check_sample_size(len(table))
-    return _spans_of(table, table["span_weight"])
-
-
-def weighted_spans(selection: BackendSelection, factor: str) -> Spans:
-    """Read all spans of a selection, and multiply their weights by its column `factor`."""
-    table = selection.table(*_spans_query(BUCKETS, factor))
-    return _spans_of(table, pc.multiply(table["span_weight"], table[factor]))
-
-
-def _spans_of(table: pa.Table, weights: pa.ChunkedArray) -> Spans:
-    if not len(table):
-        return Spans.of(())
-    texts = iter(table.columns[table.column_names.index("t0") :])
-    facts = dict(
-        zip(("operation", "scope", "status_message", *SPAN_KEYS), texts, strict=False)
-    )
-    codes, distinct = distinct_rows(
-        dict(zip(("", *_RESOURCE_KEYS), texts, strict=True))
-    )
-    origins = [Origin.of(each[""], each) for each in distinct]
-    readers = Readers(table, facts["operation"])
-    return joined(
-        [convert(table, weights.to_numpy(), facts, readers, (codes, origins))]
-    )
 
 
 def check_sample_size(span_count: int) -> None:
