@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store import DurableStore, MemoryStore, StoreBounds
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
@@ -286,6 +286,39 @@ def test_of_period_decodes_a_file_with_long_spans_once(tmp_path, monkeypatch):
     assert asyncio.run(run()) == [4, 3, 1, 5]
     # The last period is earlier than those for which spans were cached.
     assert len(files) == 2
+
+
+def test_reads_pass_the_exception_of_a_span(query_store, monkeypatch):
+    def exception_as_name(sent):
+        name, kind, attributes, *_ = sent
+        return Shape(attributes.get("event.exception.type"), kind, name, "", "")
+
+    monkeypatch.setattr(Shape, "of_facts", exception_as_name)
+    thrown = Event(name="exception", attributes=(("exception.type", "KeyError"),))
+    served = span(1, 1, "GET /thrown", kind=SpanKind.SERVER, events=(thrown,))
+
+    found = query_store([batch(of_service("api", served))], _period(0, 10))
+
+    assert found.shapes[0].name == "KeyError"
+
+
+def test_clickhouse_reads_an_attribute_that_is_not_utf8(clickhouse_addresses):
+    from zerostate.stack.store.clickhouse.store import ClickHouseStore
+
+    async def read():
+        store = ClickHouseStore.open(clickhouse_addresses(), keep_s=inf)
+        try:
+            store._client.run(
+                f"INSERT INTO {store._schema.table('otel_traces')}"  # our own names
+                " (Timestamp, TraceId, SpanId, SpanKind, SpanAttributes) VALUES"
+                f" ({T0_NS // NS_PER_S}, '{trace_id(1).hex()}', '{1:016x}', 'Client',"
+                " map('server.address', 'db\\xff'))"
+            )
+            return await store.reader.samples.of_traces([trace_id(1)])
+        finally:
+            await store.aclose()
+
+    assert len(asyncio.run(read()).rows) == 1
 
 
 def test_of_period_reads_attributes_without_a_column(query_store):

@@ -74,10 +74,13 @@ def _arrays_sql(name: str, column: str, keys: Iterable[str]) -> str:
     """Return the SQL of two columns: those of `keys` that a map has, and their values."""
     wanted = ", ".join(exp.convert(key).sql("clickhouse") for key in keys)
     is_wanted = f"(item, map_key) -> map_key IN ({wanted})"
-    return "".join(
-        f", arrayFilter({is_wanted}, {part}({column}), mapKeys({column})) AS {name}_{suffix}"
-        for part, suffix in (("mapKeys", "keys"), ("mapValues", "texts"))
+    names, texts = (
+        f"arrayFilter({is_wanted}, {part}({column}), mapKeys({column}))"
+        for part in ("mapKeys", "mapValues")
     )
+    # Other writers of the table may store any bytes.
+    valid = f"arrayMap(item -> toValidUTF8(item), {texts})"
+    return f", {names} AS {name}_keys, {valid} AS {name}_texts"
 
 
 _ARRAYS: Final = _arrays_sql(
