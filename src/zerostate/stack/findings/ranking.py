@@ -35,6 +35,7 @@ from zerostate.stack.selection.trace_sample import (
 )
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import OperationMetrics, Reader, Trace
+from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.capabilities.analysis import Analysis, Sample, TraceSize
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, attempt
 from zerostate.stack.store.reader_adapter import adapt_reader
@@ -186,10 +187,13 @@ class FindingRanker:
             "analysedTraces": _trace_count(tally, rows),
             "preview": is_preview or omits_slowest,
         }
-        if not supplements and spans.first_ns < window.end_ns:
+        if supplements:
+            return body
+        if window.start_ns < spans.first_ns < window.end_ns:
             body["sampleEndUnixNano"] = str(spans.first_ns)
-        if not supplements and uncovered:
-            operations = {(row.identity, row.operation) for row in uncovered}
+        # A tally lists only requests, so it does not show whether it has the other spans.
+        received = (row for row in uncovered if row.kind in RECEIVERS)
+        if operations := {(row.identity, row.operation) for row in received}:
             body["undersampledOperations"] = len(operations)
         return body
 
@@ -249,7 +253,7 @@ def _uncovered(
         count = row.durations.span_count
         known = analysed.get((row.identity, operation_name(row.operation)), 0)
         is_missed = known < min(count, _MIN_ANALYSED)
-        if row.kind in (SpanKind.SERVER, SpanKind.CONSUMER):
+        if row.kind in RECEIVERS:
             is_uncovered = is_missed or _has_outlier(row)
         else:
             # It may be the root of a job. A tally does not list the other spans.

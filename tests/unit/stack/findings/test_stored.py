@@ -181,7 +181,7 @@ def test_busy_stack_reads_traces_only_for_a_request_that_waits(monkeypatch):
 @pytest.mark.parametrize(
     ("max_traces", "end_s", "wait", "expected"),
     [
-        (0.1, _END_S + 600, "false", {"operations": 1, "end_s": 21_540}),
+        (0.1, _END_S + 600, "false", {"operations": 2, "end_s": 21_540}),
         (0.1, _END_S + 600, "true", {}),
         (40, 9_060, "false", {}),
     ],
@@ -200,7 +200,9 @@ def test_busy_stack_states_what_its_stored_sample_lacks(
         end_ns = expected and str(T0_NS + expected["end_s"] * 10**9)
         assert body.get("sampleEndUnixNano", {}) == end_ns
 
-    _run(scenario, _repeated_query())
+    inner = span(9_001, 30, "render", parent=1, start_ms=9_001_000)
+    other = span(9_002, 1, "GET /other", start_ms=9_002_000, kind=SpanKind.SERVER)
+    _run(scenario, _repeated_query(), batch(of_service("web", inner, other)))
 
 
 def test_late_trace_reaches_a_merged_tally_across_a_restart():
