@@ -58,24 +58,25 @@ class FileJob:
         self.executors: Final = Counter[str]()
 
     async def run(self, inputs: Mapping[str, Path]) -> None:
-        """Process the inputs in their order, and end the span even if this is cancelled."""
+        """Process the inputs in their order. Call `end` afterwards, even if this is cancelled."""
         slots = asyncio.Semaphore(MAX_ACTIVE)
-        try:
-            # Tasks that may still be running reserve their share of the budget first.
-            inputs = {**await self._settle_earlier_runs(inputs), **inputs}
-            async with asyncio.TaskGroup() as group:
-                for label, path in inputs.items():
-                    await slots.acquire()
-                    if self.error is not None:
-                        break
-                    task = group.create_task(self._process(label, path))
-                    self._active.add(task)
-                    task.add_done_callback(self._active.discard)
-                    task.add_done_callback(lambda _: slots.release())
-        finally:
-            error_code = self.error.code if self.error else ""
-            suspects = self._resumable.directory.suspect_outputs().values()
-            await self._span.end(self._runner.cost, error_code, suspects)
+        # Tasks that may still be running reserve their share of the budget first.
+        inputs = {**await self._settle_earlier_runs(inputs), **inputs}
+        async with asyncio.TaskGroup() as group:
+            for label, path in inputs.items():
+                await slots.acquire()
+                if self.error is not None:
+                    break
+                task = group.create_task(self._process(label, path))
+                self._active.add(task)
+                task.add_done_callback(self._active.discard)
+                task.add_done_callback(lambda _: slots.release())
+
+    async def end(self) -> None:
+        """End the job's span, with the totals of this run."""
+        error_code = self.error.code if self.error else ""
+        suspects = self._resumable.directory.suspect_outputs().values()
+        await self._span.end(self._runner.cost, error_code, suspects)
 
     def stop(self, failure: Failure) -> None:
         """Cancel the inputs in progress, unless the run has already stopped."""

@@ -181,10 +181,11 @@ def test_shared_file_that_is_edited_during_the_job_does_not_affect_it(node):
     assert outputs() == {"a": "text"}
 
 
-def test_input_that_changed_before_the_node_read_it_is_processed_again(node):
+def test_input_that_changed_before_the_node_read_it_is_processed_again(node, capsys):
     write("a", "text")
     node.on_submit = lambda: write("a", "edited")
     run("a")
+    assert "warning: a changed while it was being processed" in capsys.readouterr().err
     write("a", "text")
     node.on_submit = lambda: None
     run("a")
@@ -373,6 +374,15 @@ def test_failed_job_does_not_advise_unchanged_rerun(node, capsys):
     run("in")
 
     assert "note: fix the cause" in capsys.readouterr().err
+
+
+def test_summary_counts_the_failed_inputs(node, capsys):
+    write("in/a", "!no rows")
+    write("in/b", "text")
+
+    run("in", as_json=False)
+
+    assert "1 of 2 outputs in out (1 failed)" in capsys.readouterr().out
 
 
 def test_printed_cost_excludes_a_payment_until_it_is_confirmed(node, capsys):

@@ -181,6 +181,7 @@ class _Job:
             await self.files.run(inputs)
         finally:
             reporter.cancel()
+            await self.files.end()
 
     def _on_failure(self, failed: FailedInput) -> None:
         print_notes(self._failures.add(failed))
