@@ -167,16 +167,16 @@ class StoredTraces:
         return Counter(span.name for span in self.spans)
 
     def linked_to(self, trace_id: str) -> list[StoredTrace]:
-        """Return the traces with a span that links to `trace_id`."""
+        """Return the other traces with a span that links to `trace_id`."""
         return self._linking.get(trace_id, [])
 
     @cached_property
     def _linking(self) -> dict[str, list[StoredTrace]]:
         traces: dict[str, list[StoredTrace]] = {}
         for trace in self:
-            for other in {
-                trace_id for span in trace.spans for trace_id in span.linked_traces
-            }:
+            targets = {each for span in trace.spans for each in span.linked_traces}
+            # An execution links to its request, which may be in the same trace.
+            for other in targets - {trace.trace_id}:
                 traces.setdefault(other, []).append(trace)
         return traces
 
