@@ -62,7 +62,7 @@ def test_time_breakdown_includes_uninstrumented_peer_and_self_time(browser, shop
         ("NullPointerException in payments", "url.query = sku=giftcard"),
         ("SELECT pg_sleep", "Waited 2 min 30 s for postgresql"),
         ("payments was unreachable", "Connection refused"),
-        ("orders 1.5.0", "after its deployment: GET /products/{pid}"),
+        ("orders 1.5.0", "GET /products/{pid} spent 185 ms instead of"),
     ],
 )
 def test_overview_leads_to_the_cause_in_one_click(browser, shop_ui, link, cause):
