@@ -22,8 +22,9 @@ from zerostate.trace_analysis.incidents.shared.facts import define
 
 _REASON: Final = define(
     "held_while_idle",
-    "{has_callers:?The requests of its callers}{has_callers:^All other requests} stopped"
-    " too. It becomes an incident if they return without it.",
+    "{has_callers:?The successful requests of its callers}"
+    "{has_callers:^All other requests} stopped too."
+    " It becomes an incident if they return without it.",
 )
 
 _HOUR_S: Final = 3_600
