@@ -219,6 +219,7 @@ class _Episode(_Map):
     is_minor: bool = False
     is_period: bool = False
     served: float = 0
+    counted_changes: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         # Up to version 3, subjects were text, whose parts a title needs.

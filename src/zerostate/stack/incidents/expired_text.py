@@ -82,13 +82,15 @@ class TextEraser:
 
     def episode(self, episode: Episode) -> Episode:
         keys = list(map(self.key, episode.changes))
+        counted = tuple(map(self.key, episode.counted_changes))
         if self._is_stored(episode.effect, episode.start_s):
-            return replace(episode, changes=keys)
+            return replace(episode, changes=keys, counted_changes=counted)
         cause = episode.causes[0].name
         detail = _placeholder(str(episode.subject).removeprefix(cause).strip())
         return Episode(
             **{name: getattr(episode, name) for name in _KEPT_FIELDS},
             changes=keys,
+            counted_changes=counted,
             track=self._track(episode.track),
             subject=fact("resource", name=f"{cause} {detail}" if detail else cause),
             state=STATES[episode.effect],

@@ -223,7 +223,7 @@ class StoredExplanations:
             self._summariser.reader.release_windows()
         # A secondary change that was not explained belongs to the incident that covers it.
         accounted = {each.key for each in changes if each.is_secondary} - found.keys()
-        accounted.update(e.key for each in incidents for e in each.changes)
+        accounted.update(key for each in incidents for key in each.reported_changes)
         accounted.update(each.key for each, _ in holds)
         return Outcome(list(zip(incidents, charts, strict=True)), holds, accounted)
 

@@ -119,6 +119,7 @@ class Episode:
         is_minor: Whether it harms no request noticeably.
         is_period: False if release 0.5.0 or an earlier one made it, by merging changes.
         served: All user requests of its entry services during it, or 0.
+        counted_changes: The keys of all changes whose requests it counts, even in part.
     """
 
     environment: str
@@ -156,6 +157,7 @@ class Episode:
     is_minor: bool = False
     is_period: bool = True
     served: float = 0
+    counted_changes: tuple[str, ...] = ()
 
     def may_lead_to_silence(self, start_s: float) -> bool:
         """Return whether this fault can explain why its service's requests stopped at `start_s`.
@@ -292,6 +294,7 @@ def _episode(
         alarm_s=alarm_s,
         known_s=timeline.end_s,
         changes=_followed(own, found, start_s),
+        counted_changes=tuple(sorted({each.key for each in changes})),
         track=change.track,
         effect=main.effect,
         subject=explanation.subject,

@@ -90,6 +90,7 @@ def combined(main: Episode, other: Episode) -> Episode:
         causes=causes[:MAX_CAUSES],
         reasons=(*main.reasons, *_other_reasons(other, main)),
         changes=sorted({*main.changes, *other.changes}),
+        counted_changes=tuple(sorted({*main.counted_changes, *other.counted_changes})),
         operations=tuple(operations.values()),
         start_s=min(main.start_s, other.start_s),
         end_s=max(main.end_s, other.end_s),

@@ -23,8 +23,8 @@ _REASONS: Final = {
     ),
     "no_impact": define(
         "held_without_impact",
-        "Its spans show only expected outcomes, or requests that were never faster. It is"
-        " examined again while it lasts.",
+        "Its spans show only expected outcomes, requests that were never faster, or mild"
+        " delays of background work. It is examined again while it lasts.",
     ),
 }
 """The results of `hold_rule_of`. The last is for changes without any symptom."""
@@ -37,8 +37,13 @@ def harmless_changes(
     episodes: Iterable[Episode],
 ) -> list[tuple[Change, Hold]]:
     """Return a hold for each change whose spans were examined and did not justify an incident."""
-    reported = {change.key for each in incidents for change in each.changes}
-    rules = {key: e.hold_rule for e in episodes for key in e.changes if e.hold_rule}
+    reported = {key for each in incidents for key in each.reported_changes}
+    rules = {
+        key: each.hold_rule
+        for each in episodes
+        if each.hold_rule
+        for key in (*each.changes, *each.counted_changes)
+    }
     found = []
     for key, change in changes.items():
         if key not in reported:

@@ -92,6 +92,12 @@ class Incident:
             f"{int(first.alarm_s):08x}{short_hash(first.environment, first.subsystem)}"
         )
 
+    @property
+    def reported_changes(self) -> set[str]:
+        """The keys of the changes that decide when it ends, or whose requests it counts."""
+        counted = {key for each in self.episodes for key in each.counted_changes}
+        return counted | {each.key for each in self.changes}
+
     def named(self, incident_id: str) -> Self:
         return self if incident_id == self.id else replace(self, id=incident_id)
 

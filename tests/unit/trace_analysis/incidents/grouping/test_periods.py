@@ -327,3 +327,15 @@ def test_slowdown_after_failures_is_their_recovery_only_if_it_is_brief(
     incidents = _queries(fields_at, 1_000)
 
     assert [each["title"] for each in incidents] == titles
+
+
+def test_slowdown_that_a_worse_one_ends_is_not_described_as_harmless():
+    spans = Recording()
+    for at in range(800):
+        time_s = 0.08 if not 300 <= at < 600 else 0.8 if at < 500 else 8
+        spans.query("web GET", at, time_s)
+
+    body = body_of(spans.batch(), now_s=800)
+
+    assert [brief(each).affected for each in body["incidents"]] == [300]
+    assert body["holds"] == []
