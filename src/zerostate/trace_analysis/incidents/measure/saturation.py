@@ -131,6 +131,10 @@ class Meters:
                 for curve in _curves(meter, own, totals)
             ]
 
+    @property
+    def curve_count(self) -> int:
+        return sum(map(len, self._curves.values()))
+
     def saturations(
         self,
         affected: Mapping[Origin, int],

@@ -121,7 +121,7 @@ def new_message(case: Case) -> Reasons:
     affected = {key for e in case.symptoms for key in e.rows["trace_low"].tolist()}
     error = message_key(label_of(case.timeline.labels, case.main.rows).error)
     is_unanswered = case.main.is_unanswered
-    found = []
+    found, new_count, related_count = [], 0, 0
     for each in case.logs:
         traces = [trace for trace in each.traces if trace]
         hits = sum(trace in affected for trace in traces)
@@ -149,12 +149,17 @@ def new_message(case: Case) -> Reasons:
             (any(each.exception) and not is_fatal)
             or (bool(error) and (is_callers or error in each.template))
         )
-        if each.traces and is_new and is_related and is_proven and not is_echo:
-            found.append((each, hits))
+        if each.traces and is_new:
+            new_count += 1
+            related_count += bool(is_related and is_proven)
+            if is_related and is_proven and not is_echo:
+                found.append((each, hits))
     if not found:
         return unmet(
             "no message is new, related to the fault and more than its echo",
             log_patterns=len(case.logs),
+            new=new_count,
+            new_and_related=related_count,
         )
     best, hits = max(
         found,

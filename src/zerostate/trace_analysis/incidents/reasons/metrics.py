@@ -45,7 +45,10 @@ def saturated_resources(case: Case) -> Reasons:
         host = Origin.of("", {})._replace(host=host_of(server))
         found = case.meters.saturations({host: 1}, (), case.periods)
     if not found:
-        return unmet("no metric of the blamed processes or host shows a new saturation")
+        return unmet(
+            "no metric of the blamed processes or host shows a new saturation",
+            resource_metrics=case.meters.curve_count,
+        )
     # A lack of CPU time makes requests slow, and fails them only through timeouts.
     has_delay = any(
         each.effect is Effect.HANGING

@@ -129,7 +129,7 @@ def _change_keys(value: object) -> Iterator[str]:
         case Change():
             yield value.key
         case Episode():
-            yield from value.changes
+            yield from (*value.changes, *value.counted_changes)
         case Symptom() | Situation():
             parts = [value.change]
         case SuspectedCause():
@@ -320,6 +320,8 @@ def _harm(harm: Harm) -> _Description:
         requests=len(harm),
         abnormal=len(harm.abnormal),
         harmed_share=harm.harmed_share,
+        typical_delay_s=harm.level_s if len(harm.abnormal) and not harm.error else None,
+        per_request=harm.per_request if len(harm.abnormal) else None,
     )
 
 
