@@ -144,6 +144,7 @@ class _Views:
 
     async def traces(self, query):
         body = await self.get("spans", **{"query.traceql": query})
+        assert "partial" not in body
         return {
             span["traceId"]
             for resource in body["result"]["resourceSpans"]
