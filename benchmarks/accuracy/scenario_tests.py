@@ -43,6 +43,7 @@ class _Runner:
     def _run(self, item: pytest.Item) -> Figures:
         """Run a test. It counts only if it runs the evaluator, unlike a test of one rule."""
         self._has_failed = False
+        _clear_caches(item)
         with patch.object(
             Evaluator, "__init__", autospec=True, side_effect=Evaluator.__init__
         ) as constructor:
@@ -50,6 +51,14 @@ class _Runner:
         if self._has_failed:
             return [0]
         return [1] if constructor.called else []
+
+
+def _clear_caches(item: pytest.Item) -> None:
+    """Discard the results that a test's module has cached, because other rules computed them."""
+    if isinstance(item, pytest.Function):
+        for each in vars(item.module).values():
+            if hasattr(each, "cache_clear"):
+                each.cache_clear()
 
 
 def with_scenarios(use: Callable[[Sequence[Case]], None]) -> None:
