@@ -6,6 +6,7 @@ has no callers, its health checks and the other entry points are examined instea
 
 import math
 from collections.abc import Collection
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -23,7 +24,7 @@ from zerostate.trace_analysis.incidents.shared.facts import define
 _REASON: Final = define(
     "held_while_idle",
     "{has_callers:?The successful requests of its callers}"
-    "{has_callers:^All other requests} stopped too."
+    "{has_callers:^All other requests} stopped too, or became rare."
     " It becomes an incident if they return without it.",
 )
 
@@ -33,10 +34,35 @@ _HOUR_S: Final = 3_600
 @rule
 def judge(situation: Situation) -> BoundedHold | None:
     """Hold a service's silence if the traffic that would lead to it has stopped as well."""
-    change, around = situation.change, situation.surroundings
     # The remaining requests of a partial loss show that the telemetry works.
-    if change.share < 1:
+    if situation.change.share < 1:
         return None
+    if hold := _hold(situation):
+        return hold
+    whole = _despite_stray_runs(situation)
+    return _hold(whole) if whole else None
+
+
+def _despite_stray_runs(situation: Situation) -> Situation | None:
+    """Return a job's silence as if it had begun with the earlier ones that a run or two interrupted.
+
+    After a drop in the sampling rate, an occasional run is still recorded. By then the lower
+    traffic has become the baseline, so only the first silence coincides with the drop.
+    """
+    change = first = situation.change
+    for each in reversed(situation.earlier if change.track.series.operation else ()):
+        runs = (first.start_s - each.progress.end_s) / each.usual_gap_s
+        if each in situation.outages or runs >= thresholds.MIN_AFFECTED - 1:
+            break
+        first = each
+    if first is change:
+        return None
+    return replace(situation, change=replace(first, checkpoints=change.checkpoints))
+
+
+def _hold(situation: Situation) -> BoundedHold | None:
+    """Return a hold that lasts until the other traffic returns, or None if that never stopped."""
+    change, around = situation.change, situation.surroundings
     groups = [around.demand] if around.calls else list(around.others.values())
     is_called = bool(around.calls)
     if any(around.continues(each, of_successes=is_called) for each in groups):

@@ -18,6 +18,8 @@ _TEMPLATES: Final = {
     " {length_s:length}.",
     "held_for_day_off": "It is still running, and is used in a few sessions, of which a day may have none."
     " The pause may last {length_s:length}.",
+    "held_as_sampled_job": "Its runs became rare together with all other requests, so most of their traces are"
+    " probably not being sampled.",
 }
 
 REASONS: Final = {kind: define(kind, text) for kind, text in _TEMPLATES.items()}

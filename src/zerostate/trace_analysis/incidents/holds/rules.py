@@ -29,7 +29,6 @@ RULES: Final[Sequence[tuple[_Judge, Collection[Effect]]]] = (
     (renamed.judge, [Effect.SILENT]),
     (spans_missing.judge, [Effect.SILENT]),
     (sampled.judge, [Effect.SILENT]),
-    (sampled.judge_job, [Effect.SILENT]),
     (idle.judge, [Effect.SILENT]),
     (unused.judge, [Effect.SILENT]),
     (pauses.judge, [Effect.SILENT]),

@@ -67,6 +67,29 @@ def test_stray_run_of_a_job_after_a_drop_of_the_sampling_rate_is_held(runs, ongo
     assert _ongoing(_body(spans, 1_500)) == ongoing
 
 
+def test_job_stays_held_through_several_stray_runs():
+    spans = Recording().serve("web GET /cart", [*range(430), *range(430, 1_700, 5)])
+    runs_s = [*range(0, 480, 60), 720, 1_080]
+    spans.serve("web cleanup", runs_s, kind=SpanKind.INTERNAL)
+
+    body = _body(spans, 1_700)
+
+    assert body["incidents"] == []
+    assert _active(body) == [("web", "idle")]
+
+
+@pytest.mark.parametrize("runs", [1, 2, 5])
+def test_job_that_dies_soon_after_a_general_pause_is_reported(runs):
+    spans = Recording().serve("web GET /cart", [*range(900), *range(1_500, 3_000)])
+    runs_s = [*range(0, 900, 60), *range(1_500, 1_500 + 60 * runs, 60)]
+    spans.serve("web cleanup", runs_s, kind=SpanKind.INTERNAL)
+
+    body = _body(spans, 3_000)
+
+    assert _ongoing(body) == ["web"]
+    assert _active(body) == []
+
+
 def _office(days, last_s):
     """Return a service that is used from 09:00 to 17:00 on some days after `_MONDAY_S`."""
     openings_s = [_MONDAY_S + day * _DAY_S + 9 * _HOUR_S for day in days]
