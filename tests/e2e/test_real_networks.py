@@ -95,6 +95,8 @@ def test_executor_rejoins_a_job_after_its_address_changes(internet, record_prope
     record_property("rejoin_s", time.monotonic() - changed_s)
 
 
+# Tasks run at low priority, and the long one must get 60 s of a core.
+@pytest.mark.alone
 def test_running_and_queued_tasks_outlast_a_partition(internet):
     _, alice, bob = start_group(internet)
     (alice.home / "long.json").write_text(
