@@ -58,7 +58,9 @@ def test_successor_must_carry_the_runs_of_a_stopped_job(successor_s, ongoing):
     assert [each["rule"] for each in body["holds"]] == ["renamed"] * (not ongoing)
 
 
-@pytest.mark.parametrize(("runs", "ongoing"), [(1, []), (4, ["web"])])
+@pytest.mark.parametrize(
+    ("runs", "ongoing"), [(1, []), (2, []), (3, ["web"]), (4, ["web"])]
+)
 def test_stray_run_of_a_job_after_a_drop_of_the_sampling_rate_is_held(runs, ongoing):
     spans = Recording().serve("web GET /cart", [*range(430), *range(430, 1_500, 5)])
     runs_s = [*range(0, 480, 60), *range(720, 720 + 60 * runs, 60)]
@@ -75,6 +77,17 @@ def test_job_stays_held_through_several_stray_runs():
     body = _body(spans, 1_700)
 
     assert body["incidents"] == []
+    assert _active(body) == [("web", "idle")]
+
+
+def test_job_is_held_through_stray_runs_despite_an_earlier_outage():
+    spans = Recording().serve("web GET /cart", [*range(1_270), *range(1_270, 2_600, 5)])
+    runs_s = [*range(0, 960, 60), 1_260, 1_740]
+    spans.serve("web cleanup", runs_s, kind=SpanKind.INTERNAL)
+
+    body = _body(spans, 2_600)
+
+    assert [each["status"] for each in body["incidents"]] == ["recovered"]
     assert _active(body) == [("web", "idle")]
 
 

@@ -53,3 +53,16 @@ def test_mildly_slow_polls_after_a_stall_are_no_further_incident():
     spans.serve("worker SELECT", range(400, 800), 0.3, **_QUERY)
 
     assert briefs(spans.incidents(800)) == [("mysql", "recovered", 300, 402, 0, 0)]
+
+
+def test_minor_slowdown_of_requests_is_listed_although_polls_share_it():
+    spans = Recording()
+    for at in range(500):
+        is_slow = 300 <= at < 400
+        spans.query("web GET", at, 0.33 if is_slow else 0.1)
+        spans.add("worker SELECT", at, 0.3 if is_slow else 0.01, **_QUERY)
+
+    [incident] = spans.incidents(500)
+
+    assert (causes(incident)[0], incident["minor"]) == ("mysql", True)
+    assert incident["affectedRequests"] == 100
