@@ -66,3 +66,12 @@ def test_minor_slowdown_of_requests_is_listed_although_polls_share_it():
 
     assert (causes(incident)[0], incident["minor"]) == ("mysql", True)
     assert incident["affectedRequests"] == 100
+
+
+def test_mildly_slow_polls_do_not_date_a_minor_slowdown_of_requests():
+    spans = Recording()
+    for at in range(700):
+        spans.query("web GET", at, 0.33 if 400 <= at < 520 else 0.1)
+        spans.add("worker SELECT", at, 0.3 if 380 <= at < 560 else 0.01, **_QUERY)
+
+    assert briefs(spans.incidents(700)) == [("mysql", "recovered", 400, 519, 120, 0)]
