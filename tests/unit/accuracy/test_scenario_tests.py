@@ -1,43 +1,25 @@
-"""Tests of how an ablation repeats the tests that serve as its scenarios."""
+"""Tests of which tests count as scenarios in an ablation."""
 
-import subprocess
-import sys
-from pathlib import Path
+from types import SimpleNamespace
 
-_ROOT = Path(__file__).parents[3]
+import pytest
 
-_SCENARIO = """
-from functools import cache
-
-@cache
-def incidents():
-    print("evaluated")
-
-def test_scenario():
-    incidents()
-"""
-
-_RUN_TWICE = """
-import sys, pytest
 from benchmarks.accuracy.scenario_tests import _Runner
-
-runner = _Runner(lambda cases: [case.run() for case in 2 * list(cases)])
-sys.exit(pytest.main(["--capture=no", "--quiet", sys.argv[1]], plugins=[runner]))
-"""
+from kit.stack.recording import Recording
 
 
-def test_repeated_scenario_does_not_reuse_a_cached_result(tmp_path, monkeypatch):
-    scenario = tmp_path / "test_scenario.py"
-    scenario.write_text(_SCENARIO)
-    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    monkeypatch.setenv("PYTHONPATH", str(_ROOT))
+@pytest.mark.parametrize(
+    ("evaluates", "fails", "figures"),
+    [(True, False, [1]), (False, False, []), (True, True, [0])],
+)
+def test_only_a_test_that_runs_the_evaluator_is_a_scenario(evaluates, fails, figures):
+    runner = _Runner(lambda _cases: None)
 
-    run = subprocess.run(
-        [sys.executable, "-c", _RUN_TWICE, scenario],
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        check=True,
-    )
+    def run_test(**_arguments):
+        if evaluates:
+            Recording().serve("web GET", range(3)).incidents(10)
+        runner.pytest_runtest_logreport(SimpleNamespace(failed=fails))
 
-    assert run.stdout.count("evaluated") == 2
+    item = SimpleNamespace(ihook=SimpleNamespace(pytest_runtest_protocol=run_test))
+
+    assert runner._run(item) == figures
