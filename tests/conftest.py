@@ -50,10 +50,9 @@ pytest_plugins = [
     "kit.workers",
 ]
 
-THOROUGH_TIMEOUT_S = 3600.0
-"""Timeout of a Hypothesis test under the ``thorough`` profile.
-
-The longest need 15 minutes of CPU time, and a worker gets less than half of a core.
+THOROUGH_TIMEOUT_S = 1800.0
+"""Timeout of a Hypothesis test under the ``thorough`` profile, which generates 20 times
+as many examples as fit in the usual 120 s.
 """
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3

@@ -4,13 +4,11 @@ import asyncio
 import itertools
 import sys
 from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import replace
 from math import inf
 
 import pytest
 
 from kit.stack.shared_duckdb import open_sharing_duckdb
-from zerostate.stack.api.jaeger.v3 import parse_query
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.store import DurableStore, MemoryStore
 
@@ -158,7 +156,3 @@ def _long_deadlines(monkeypatch):
         "gaps.search._SEARCH_TIMEOUT_S",
     ):
         monkeypatch.setattr(f"zerostate.stack.{name}", 300)
-    monkeypatch.setattr(
-        "zerostate.stack.api.native.spans.parse_query",
-        lambda *arguments: replace(parse_query(*arguments), timeout_s=300),
-    )

@@ -72,7 +72,7 @@ async def _run(exports, end_s, *, is_live=False, restarts=(), ids=()):
 
 
 # An example evaluates half an hour of traffic four times.
-@pytest.mark.timeout(3600)
+@pytest.mark.timeout(1800)
 @settings(max_examples=max(3, settings().max_examples // 10), deadline=None)
 @given(_faults, st.integers(0, 2**16), st.booleans())
 # The chart's last messages are consumed after the minute in which the chart ends.
