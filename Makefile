@@ -44,6 +44,9 @@ demo: $(RUNTIME) ## Run one task across real peers and show its trace (Ctrl-C to
 # One worker per core computes, and the others mostly wait for subprocesses.
 WORKERS = --workers $$((2 * $$(nproc) + 1))
 
+# Slow tests mostly compute. With more workers, the longest ones exceed their timeouts.
+SLOW_WORKERS = --workers $$(($$(nproc) + 1))
+
 # CI overrides this to include the Collector tests when the Collector is built.
 EXCLUDED_MARKS = slow or collector
 
@@ -77,7 +80,7 @@ test-project: $(FULL) ## Test the documentation, the packaging and the architect
 test-slow: $(FULL) ## Run the slow and property tests (SEED sets the random seed, SHARD=2/6 a part)
 	@seed=$(or $(SEED),$$RANDOM); echo "To reproduce: make test-slow SEED=$$seed"; \
 	ZEROSTATE_TEST_SEED=$$seed $(VENV)/bin/pytest -m "slow or property" \
-	    $(WORKERS) --hypothesis-profile=thorough --hypothesis-seed=$$seed \
+	    $(SLOW_WORKERS) --hypothesis-profile=thorough --hypothesis-seed=$$seed \
 	    --shard $(or $(SHARD),1/1) $(ARGS)
 
 test-collector: $(FULL) ## Run the tests with the OpenTelemetry Collector, which is built once
