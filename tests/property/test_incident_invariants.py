@@ -373,6 +373,7 @@ def _kinds(history):
 
 
 @_seeded(16)
+@example(seed=510)
 def test_listed_id_is_stable_unless_it_is_merged_or_withdrawn(seed):
     rng, ids = random.Random(seed), set()
 
@@ -385,9 +386,12 @@ def test_listed_id_is_stable_unless_it_is_merged_or_withdrawn(seed):
             if incident is None:
                 assert _kinds(history)[-1:] == ["withdrawn"], f"lost id: {key}"
             elif _kinds(history)[-1:] != ["withdrawn"]:
-                assert "merged" in _kinds(history), f"changed id: {key}"
+                # The API follows a merged id, so only its record has the transition.
+                record = stack.listing.evaluator.results.records[key]
+                assert record.state == "merged", f"changed id: {key}"
                 assert incident["id"] in listed
                 survivor = await stack.listing.transitions(incident["id"])
+                assert history == survivor
                 assert key in survivor["aliases"]
         ids.update(listed)
 
