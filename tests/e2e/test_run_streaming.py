@@ -51,3 +51,33 @@ assert list(headers) == [(b"etag", b"1")]
 
     assert requests_in(text) == ["GET /export"]
     assert "LookupError: second chunk" in text
+
+
+def test_wsgi_body_can_be_iterated_again_during_its_first_iteration(tmp_path):
+    source = f"""
+import collections, itertools, sqlite3
+CHUNKS = [b"first, ", b"second"]
+class Closing(list):
+    def close(self): pass
+class Lazy(list):
+    def __iter__(self):
+        yield from super().__iter__()
+        sqlite3.connect(":memory:").execute("SELECT 1")
+def app(environ, start_response):
+    start_response("200 OK", [])
+    return environ["kind"](CHUNKS)
+{WSGI}
+for kind in Closing, collections.deque, Lazy:
+    environ = dict(kind=kind)
+    wsgiref.util.setup_testing_defaults(environ)
+    body = server.get_app()(environ, lambda *_: None)
+    assert isinstance(body, kind) and len(body) == 2
+    chunks = iter(body)
+    first = next(chunks)
+    assert list(body) == CHUNKS
+    assert [first, *itertools.chain(chunks)] == CHUNKS
+"""
+    text = trees(tmp_path, source)
+
+    assert requests_in(text) == ["GET /"] * 3
+    assert text.count("─ SELECT") == 2

@@ -2,7 +2,7 @@
 
 # ruff: noqa: ANN401  # the arguments and the body are passed on
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, final
 
@@ -14,9 +14,9 @@ from zerostate.telemetry.runtime.runtime_context import (
     get_context,
     set_context,
 )
-from zerostate.telemetry.serving.generic_spans import FIRST_SERVER_ERROR
 from zerostate.telemetry.serving.messages import WSGI, Carrier, decoded_path
 from zerostate.telemetry.serving.request import CURRENT, Layer, Request
+from zerostate.telemetry.serving.wsgi_bodies import is_complete, observed
 
 _CONTENT_LENGTH: Final = frozenset({"Content-Length", "content-length"})
 
@@ -48,11 +48,10 @@ class WsgiLayer(Layer):
             if SPAN_KEY not in get_context():
                 set_context(previous)
             return body
-        # A server treats these types specially, and they run no code of the application.
-        if type(body) in (list, tuple, environ.get("wsgi.file_wrapper")):
+        if is_complete(body) or type(body) is environ.get("wsgi.file_wrapper"):
             request.leave()
             return body
-        return (_SizedBody if hasattr(body, "__len__") else _Body)(body, request)
+        return observed(body, request, request.leave)
 
 
 @final
@@ -90,50 +89,3 @@ class _Request(Request):
         if CURRENT.get() is self:
             CURRENT.set(None)
             set_context(self.previous)
-
-
-class _Body:
-    """A response body, whose production belongs to the request."""
-
-    def __init__(self, body: Any, request: _Request) -> None:
-        self._body, self._request = body, request
-        self._chunks: Iterator[bytes] | None = None
-
-    def __getattr__(self, name: str) -> object:
-        return getattr(self._body, name)
-
-    def __iter__(self) -> Iterator[bytes]:
-        return self
-
-    def __next__(self) -> bytes:
-        is_first = self._chunks is None
-        try:
-            if self._chunks is None:
-                self._chunks = iter(self._body)
-            return next(self._chunks)
-        except StopIteration:
-            self._request.finish()
-            raise
-        except BaseException as error:
-            hide_frame(error)
-            if is_first and isinstance(error, Exception):
-                # The server has not sent the headers yet, and responds with an error.
-                self._request.respond(FIRST_SERVER_ERROR, ())
-            self._request.finish(error)
-            raise
-
-    def close(self) -> None:
-        try:
-            if hasattr(self._body, "close"):
-                with HIDDEN_FRAME:
-                    self._body.close()
-        finally:
-            self._request.leave()
-
-
-@final
-class _SizedBody(_Body):
-    """A body from whose single chunk the server may derive ``Content-Length``."""
-
-    def __len__(self) -> int:
-        return len(self._body)
