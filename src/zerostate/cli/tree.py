@@ -290,6 +290,8 @@ def _error(span: TraceSpan) -> str:
         message = str(exceptions[-1].get("exception.message", ""))
     if isinstance(kind, str) and kind:
         text += f" {one_line(_type_name(kind, exceptions))}"
+        # Python's SDK starts a description with the type.
+        message = message.removeprefix(f"{kind}: ")
     if message:
         text += f": {one_line(message.lstrip())[:_MAX_MESSAGE_CHARS]}"
     return text
