@@ -13,7 +13,7 @@ from zerostate.telemetry import provider
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, hide_frame
 from zerostate.telemetry.runtime.import_hooks import when_imported
 from zerostate.telemetry.runtime.private_patches import patch_when_imported
-from zerostate.telemetry.serving.messages import routed_path
+from zerostate.telemetry.serving.messages import ASGI, routed_path
 from zerostate.telemetry.serving.request import (
     CURRENT,
     MOUNT_KEY,
@@ -67,6 +67,9 @@ def _observe_instrumentations(module: Any) -> None:
         started = span, token = start(*args, **kwargs)
         if token is not None and request.span is None and not request.is_pending:
             request.adopt(span)
+        if request.interface is ASGI and span is request.span:
+            # Its middleware takes any return of the application for a success.
+            request.expect_stream()
         if token is None or MOUNT_KEY in request.carrier:
             _note_mounted(request, span, kwargs.get("context_carrier"))
         return started

@@ -26,6 +26,9 @@ from zerostate.telemetry.serving.messages import ASGI, Carrier, Interface, heade
 
 FIRST_SERVER_ERROR: Final = 500
 
+INCOMPLETE_RESPONSE: Final = "incomplete_response"
+"""The ``error.type`` of a request whose application has returned too early."""
+
 ONCE: Final = OnceLogger(logging.getLogger("zerostate.run"))
 
 _CAPTURE: Final = "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_"
@@ -37,6 +40,8 @@ class Response(NamedTuple):
     headers: Iterable[Any]
     route: str
     error: BaseException | None
+    omission: str
+    """How the response is incomplete, although nothing was raised."""
 
 
 @final
@@ -88,6 +93,9 @@ class GenericSpan:
             elif response.status >= FIRST_SERVER_ERROR:
                 outcome["error.type"] = str(response.status)
                 span.set_status(StatusCode.ERROR)
+            elif response.omission:
+                outcome["error.type"] = INCOMPLETE_RESPONSE
+                span.set_status(StatusCode.ERROR, response.omission)
             attributes = conventions.translate(outcome)
             span.set_attributes(attributes)
             span.set_attributes(_captured_headers("response", response.headers))

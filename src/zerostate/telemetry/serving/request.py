@@ -112,15 +112,19 @@ class Request:
     _withdrawn: Span | None = None
     _response_headers: Iterable[Any] = ()
 
-    def __init__(self, layer: Layer, carrier: Carrier, path: str) -> None:
+    def __init__(
+        self, layer: Layer, carrier: Carrier, path: str, *, is_session: bool
+    ) -> None:
         self.layer, self.carrier, self.path = layer, carrier, path
+        self.is_session = is_session
+        """Whether this is a WebSocket, which often bypasses a traced framework."""
         self.start_ns = time_ns()
         self.outer_exception = sys.exception()
         """What the program is handling around the whole server."""
         CURRENT.set(self)
         # A server may call the application in the context of an earlier request.
         set_context(EMPTY_CONTEXT)
-        if not layer.is_covered:
+        if is_session or not layer.is_covered:
             self._start_generic_span()
 
     def _start_generic_span(self) -> None:
@@ -150,7 +154,7 @@ class Request:
             del values[SPAN_KEY]
             set_context(Context(values))
             self.matched_route = ""
-            if self.layer.is_covered is None:
+            if self.layer.is_covered is None and not self.is_session:
                 # The untraced application around a mount has routes of its own.
                 self.layer.is_covered = MOUNT_KEY not in self.carrier
         return True
@@ -207,21 +211,26 @@ class Request:
             self.span.note_handled(self._handled)
         self._handled = None
 
-    def finish(self, error: BaseException | None = None) -> None:
-        """End the generic span, or the framework's if it has waited for a stream."""
+    def finish(self, error: BaseException | None = None, omission: str = "") -> None:
+        """End the generic span, or the framework's if it has waited for a stream.
+
+        Args:
+            omission: How the response is incomplete, although nothing was raised.
+        """
         self._is_finished = True
         if not self.is_pending:
             if self.stream is not None:
-                self.stream.end(self.status, error)
+                self.stream.end(self.status, error, omission)
             return
         if not self.status:
             self.respond(0, ())
         self.is_pending = False
         if self._generic is not None:
-            if self.layer.is_covered is not False:  # a write is slow
+            # Tested first, because a write is slow.
+            if self.layer.is_covered is not False and not self.is_session:
                 self.layer.is_covered = False
             response = generic_spans.Response(
-                self.status, self._response_headers, self.route, error
+                self.status, self._response_headers, self.route, error, omission
             )
             self._generic.end(response)
 

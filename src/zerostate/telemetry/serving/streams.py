@@ -7,7 +7,7 @@ work. Its time and its exception would be lost, and each of its calls would be a
 from typing import Final, final
 
 from opentelemetry.context import Context
-from opentelemetry.trace import Span
+from opentelemetry.trace import Span, StatusCode
 
 from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.runtime.runtime_context import (
@@ -15,6 +15,7 @@ from zerostate.telemetry.runtime.runtime_context import (
     get_context,
     set_context,
 )
+from zerostate.telemetry.serving.generic_spans import INCOMPLETE_RESPONSE
 
 _STATUS_KEYS: Final = ("http.status_code", "http.response.status_code")
 
@@ -34,7 +35,12 @@ class Stream:
         if SPAN_KEY not in get_context():
             set_context(self._context)
 
-    def end(self, status: int, error: BaseException | None) -> None:
+    def excuse(self) -> None:
+        """Withdraw the error that the framework has recorded for a normal disconnect."""
+        if self._held is not None and self._held.is_recording():
+            self._held.set_status(StatusCode.OK)
+
+    def end(self, status: int, error: BaseException | None, omission: str) -> None:
         """Release the span, with the `status` that the server has sent, or else zero."""
         span, self._held = self._held, None
         if span is None or not span.is_recording():
@@ -47,4 +53,7 @@ class Stream:
             for key in _STATUS_KEYS:
                 if status and key in span.raw_attributes:
                     span.set_attribute(key, status)
+        elif omission:
+            span.set_attribute("error.type", INCOMPLETE_RESPONSE)
+            span.set_status(StatusCode.ERROR, omission)
         span.end()

@@ -4,6 +4,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
+from http import HTTPStatus
 from typing import Any, Final, final
 
 from opentelemetry.context import Context
@@ -31,14 +32,17 @@ class WsgiLayer(Layer):
         previous = get_context()
         path = environ.get("SCRIPT_NAME", "") + environ.get("PATH_INFO", "")
         request = _Request(
-            self, environ, path if path.isascii() else decoded_path(path)
+            self,
+            environ,
+            path if path.isascii() else decoded_path(path),
+            is_session="HTTP_SEC_WEBSOCKET_KEY" in environ,
         )
         request.start_at_server, request.previous = start_response, previous
         try:
             body = self.__wrapped__(environ, request.start_response)
         except BaseException as error:
             hide_frame(error)
-            request.leave(error)
+            request.leave(None if request.is_closed_by(error) else error)
             raise
         if request.stream is not None:
             request.stream.resume()
@@ -84,7 +88,17 @@ class _Request(Request):
         if exc_info:
             self.note_exception(exc_info[1])
 
+    def is_closed_by(self, error: BaseException) -> bool:
+        """Return whether `error` only keeps the server from responding after a WebSocket.
+
+        WSGI has no way to take over a connection, so libraries raise one of these.
+        """
+        is_signal = type(error) in {ConnectionError, StopIteration} and not error.args
+        return self.is_session and is_signal
+
     def leave(self, error: BaseException | None = None) -> None:
+        if self.is_session and error is None and not self.status:
+            self.respond(HTTPStatus.SWITCHING_PROTOCOLS.value, ())
         self.finish(error)
         if CURRENT.get() is self:
             CURRENT.set(None)
