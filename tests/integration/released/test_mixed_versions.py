@@ -34,6 +34,7 @@ pytestmark = pytest.mark.e2e
 
 @pytest.fixture(
     params=[
+        "f3e2e934",
         "0173489f",
         "7c9f78f5",
         "c0f3b40e",
@@ -180,8 +181,13 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
         assert "earlier release, whose limit is 600" in errors
 
 
-@pytest.mark.parametrize("commit", ["0173489f"])
-def test_requester_has_complete_trace_if_one_peer_is_released(installation, tmp_path):
+@pytest.mark.parametrize(
+    ("commit", "parent"),
+    [("f3e2e934", "task.run"), ("0173489f", "guild.receive_message")],
+)
+def test_requester_has_complete_trace_if_one_peer_is_released(
+    installation, tmp_path, parent
+):
     def configure(name, **settings):
         config = {
             "service_name": name,
@@ -208,7 +214,7 @@ def test_requester_has_complete_trace_if_one_peer_is_released(installation, tmp_
                 "task", "submit", TASKS / "word_count.wasm", "--node", name
             )
             parents = _wait_for_complete_trace(receivers[name], report["trace_id"])
-            assert parents["execution.task"] == "guild.receive_message"
+            assert parents["execution.task"] == parent
             assert "spans.rejected" not in http_get(ready["ops"], "/metrics")[1].text
 
 
