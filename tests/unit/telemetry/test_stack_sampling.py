@@ -256,24 +256,58 @@ def _in_executor(job):
     return loop.run_in_executor(None, contextvars.copy_context().run, job)
 
 
-@pytest.mark.parametrize("run_job", [asyncio.to_thread, _in_executor])
-def test_job_in_a_thread_replaces_the_task_that_awaits_it(process, run_job):
-    is_suspended = threading.Event()
+def _in_anyio(job):
+    return sys.modules["anyio"].to_thread.run_sync(job)
+
+
+@pytest.mark.parametrize(
+    ("project", "loop", "run_job"),
+    [
+        ("asyncio", "asyncio", asyncio.to_thread),
+        ("asyncio", "asyncio", _in_executor),
+        ("anyio", "asyncio", _in_anyio),
+        ("anyio", "trio", _in_anyio),
+        ("trio", "trio", trio.to_thread.run_sync),
+    ],
+)
+def test_job_in_a_thread_replaces_the_task_that_awaits_it(
+    process, project, loop, run_job
+):
+    library = pytest.importorskip(project)
+    has_started, is_suspended = threading.Event(), threading.Event()
 
     def job():
+        has_started.set()
         is_suspended.wait()
         process.clock.advance(1)
         done = queue.SimpleQueue()
         _thread.start_new_thread(lambda: done.put(process.sampler.sample()), ())
         done.get()
 
+    def release_job():
+        if has_started.is_set():
+            is_suspended.set()
+        else:
+            call_soon(release_job)
+
+    def call_soon(callback):
+        if loop == "trio":
+            trio.lowlevel.current_trio_token().run_sync_soon(callback)
+        else:
+            asyncio.get_running_loop().call_soon(callback)
+
     async def main():
         with process.span("request"):
-            asyncio.get_running_loop().call_soon(is_suspended.set)
+            call_soon(release_job)
             await run_job(job)
 
-    asyncio.run(main())
-    assert set(process.functions("request")) == {"job"}
+    if loop == "trio":
+        trio.run(main)
+    else:
+        asyncio.run(main())
+    assert set(process.functions("request")) == {"job"}, (
+        f"{library.__name__} has changed how it runs a job in a thread"
+    )
 
 
 def test_many_distinct_stacks_keep_the_total_time_and_the_hottest_line():

@@ -1,21 +1,29 @@
 """Discovery of what each thread and task is doing, and in which span.
 
 A task exposes its context, but a thread does not. It is known for a thread that started
-an open span (`current_owner`) and for the workers of common thread pools (`_WORKERS`).
+an open span (`current_owner`) and for the workers of common thread pools (`Role.WORKER`).
 """
 
 import contextvars
 import gc
 import sys
 import weakref
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from threading import get_ident
-from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
+from types import (
+    AsyncGeneratorType,
+    CoroutineType,
+    FrameType,
+    FunctionType,
+    GeneratorType,
+)
 from typing import Any, Final, NamedTuple
 
 from opentelemetry.context import _RUNTIME_CONTEXT
 
+from zerostate.telemetry.profiling.known_frames import role_of, variable_of
 from zerostate.telemetry.profiling.stacks import Sites, capture
+from zerostate.telemetry.runtime.private_frames import Role
 from zerostate.telemetry.runtime.runtime_context import SPAN_KEY
 
 MAX_TASKS: Final = 1000
@@ -23,21 +31,8 @@ MAX_TASKS: Final = 1000
 
 _MAX_AWAIT_DEPTH: Final = 1000
 
-_JOINS: Final = frozenset(
-    {
-        "AsyncIOBackend.run_sync_in_worker_thread",
-        "Condition.wait",
-        "Event.wait",
-        "TaskGroup.__aexit__",
-        "TaskGroup._aexit",
-        "Thread._wait_for_tstate_lock",
-        "Thread.join",
-        "_wait",
-        "to_thread",
-        "wait_for",
-    }
-)
-"""Library functions that usually wait for another thread or task."""
+ROLES: Final = (Role.WORKER, Role.DELEGATE, Role.JOIN, Role.LOOP)
+"""The functions of other projects that must be recognised before a sample is taken."""
 
 _VARIABLE: Final = getattr(_RUNTIME_CONTEXT, "_current_context", None)
 _PROBE: Final = contextvars.ContextVar[None]("zerostate_probe")
@@ -87,12 +82,6 @@ def _context_in(holder: object) -> contextvars.Context | None:
     return None
 
 
-def _executor_context(variables: Mapping[str, Any]) -> object:
-    item = variables.get("self")
-    function = getattr(item, "fn", None) or getattr(item, "task", (None,))[0]
-    return _run_context(function)
-
-
 def _pool_job_context(variables: Mapping[str, Any]) -> object:
     context = _run_context(getattr(variables.get("self"), "_function", None))
     if type(context) is contextvars.Context:
@@ -100,26 +89,14 @@ def _pool_job_context(variables: Mapping[str, Any]) -> object:
     return _context_in(variables.get("token"))
 
 
-def _run_context(function: object) -> object:
-    # `Context.run`, which `asyncio.to_thread` wraps in a partial.
-    return getattr(getattr(function, "func", function), "__self__", None)
-
-
-_WORKERS: Final[Mapping[str, Callable[[Mapping[str, Any]], object]]] = {
-    "WorkerThread.run": lambda variables: variables.get("context"),  # AnyIO
-    "_Job.__call__": _pool_job_context,  # zerostate.telemetry.pools
-    "_WorkItem.run": _executor_context,  # concurrent.futures
-}
-"""Functions that run a job in a pool, and how to find its context in their variables."""
-
-_LOOPS: Final[Mapping[tuple[str, str], Callable[[Any], object]]] = {
-    ("BaseEventLoop.run_forever", "asyncio.base_events"): lambda loop: loop,
-    ("Runner.run", "asyncio.runners"): lambda runner: getattr(runner, "_loop", None),
-    ("run", "trio._core._run"): lambda _: None,
-}
-"""Functions that run an event loop, and how to find the loop in their ``self``."""
-
-_LOOP_NAMES: Final = frozenset(name for name, _ in _LOOPS)
+def _run_context(job: object) -> object:
+    """Return the context of a context, of its ``run``, or of a tuple of it and arguments."""
+    if type(job) is tuple and job:
+        job = job[0]
+    if type(job) is contextvars.Context:
+        return job
+    # `asyncio.to_thread` wraps `Context.run` in a partial.
+    return getattr(getattr(job, "func", job), "__self__", None)
 
 
 def activities(
@@ -153,13 +130,13 @@ def activities(
 def _job_span_and_loops(frames: Iterable[FrameType]) -> tuple[object, set[object]]:
     span, loops = None, set()
     for frame in frames:
-        name = frame.f_code.co_qualname
-        if name in _WORKERS:
-            span = _span_of(_WORKERS[name](frame.f_locals)) or span
-        elif name in _LOOP_NAMES and (
-            find_loop := _LOOPS.get((name, frame.f_globals.get("__name__", "")))
-        ):
-            loops.add(find_loop(frame.f_locals.get("self")))
+        role = role_of(frame.f_code)
+        if role is Role.WORKER:
+            span = _span_of(_run_context(variable_of(frame))) or span
+        elif role is Role.LOOP:
+            loops.add(variable_of(frame))
+        elif frame.f_code.co_qualname == "_Job.__call__":  # zerostate.telemetry.pools
+            span = _span_of(_pool_job_context(frame.f_locals)) or span
     return span, loops
 
 
@@ -238,9 +215,9 @@ def _is_other_work(future: object) -> bool:
     """Return whether a future stands for other tasks, or for a job in an executor."""
     if type(future).__name__ in {"Task", "_GatheringFuture"}:
         return True
-    # `asyncio.wrap_future` adds this callback, also on behalf of `run_in_executor`.
+    # `asyncio.wrap_future` adds such a callback, also on behalf of `run_in_executor`.
     return any(
-        getattr(callback, "__qualname__", "").startswith("_chain_future.")
+        type(callback) is FunctionType and role_of(callback.__code__) is Role.JOIN
         for callback, _ in getattr(future, "_callbacks", None) or ()
     )
 
@@ -267,6 +244,15 @@ def _rank(sites: Sites, *, is_join: bool = False) -> int:
     """Prefer application code to library code, and work to waiting for other work."""
     if not sites:
         return 0
-    leaf = sites[-1]
-    is_join = is_join or (not leaf.is_application and leaf.code.co_qualname in _JOINS)
+    is_join = is_join or _awaits_other_work(sites)
     return 1 + 2 * any(site.is_application for site in sites) + (not is_join)
+
+
+def _awaits_other_work(sites: Sites) -> bool:
+    for site in reversed(sites):
+        if site.is_application:
+            break
+        role = role_of(site.code)
+        if role is Role.DELEGATE or (role is Role.JOIN and site is sites[-1]):
+            return True
+    return False

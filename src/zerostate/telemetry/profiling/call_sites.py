@@ -15,6 +15,7 @@ from opentelemetry.trace import SpanKind
 from opentelemetry.util.types import AnyValue
 
 from zerostate.telemetry.profiling.frame_search import first_frame_outside
+from zerostate.telemetry.profiling.known_frames import recognise, role_of, variable_of
 from zerostate.telemetry.profiling.stacks import (
     LAUNCHED,
     MAX_SITES,
@@ -26,6 +27,8 @@ from zerostate.telemetry.profiling.stacks import (
 from zerostate.telemetry.recorder.attributes import plain_attributes
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.runtime.private_frames import Role
+from zerostate.telemetry.runtime.private_patches import JINJA_TEMPLATE
 
 MAX_FRAMES: Final = 16
 """Of a deeper stack, half as many frames are kept at each end."""
@@ -190,7 +193,7 @@ def _application_frames(
         try:
             reader = _readers[file]
         except KeyError:
-            reader = _choose_reader(file)
+            reader = _choose_reader(file, frame.f_globals.get("__name__"))
         if reader is not None:
             is_complete = reader(frame, frames)
             if is_complete or (only_innermost and frames):
@@ -228,17 +231,12 @@ def _callers() -> Iterator[FrameType]:
             frame = getattr(greenlet, "gr_frame", None)
 
 
-def _choose_reader(file: str) -> _Reader | None:
-    path = file.replace(os.sep, "/")
+def _choose_reader(file: str, module: object) -> _Reader | None:
     reader: _Reader | None = None
     if file == __file__:
         reader = _read_job
-    elif path.endswith("/django/template/base.py"):
-        reader = _read_django_template
-    elif path.endswith("/django/core/handlers/base.py"):
-        reader = _read_django_view
-    elif path.endswith("/asyncio/base_events.py"):
-        reader = _read_event_loop
+    elif type(module) is str and module in _READ_MODULES:
+        reader = _read_library
     elif is_application_file(file):
         reader = _read_application
     if len(_readers) >= MAX_SITES:
@@ -261,7 +259,7 @@ def _read_application(frame: FrameType, frames: list[_Frame]) -> bool:
     # The workers of xdist start in ``<string>``.
     if site.is_application and not (frames and is_generated):
         line, function = site.line, site.code.co_qualname
-        if template := frame.f_globals.get("__jinja_template__"):
+        if template := frame.f_globals.get(JINJA_TEMPLATE):
             line, function = template.get_corresponding_lineno(line), _TEMPLATE
         frames.append(_Frame(site.code.co_filename, line, function, _invocation(frame)))
         if type(known := frame.f_trace) is _Invocation and not is_generated:
@@ -280,18 +278,21 @@ def _read_job(frame: FrameType, frames: list[_Frame]) -> bool:
     return True
 
 
+def _read_library(frame: FrameType, frames: list[_Frame]) -> bool:
+    reader = _LIBRARY_READERS.get(role_of(frame.f_code))
+    return reader is not None and reader(frame, frames)
+
+
 def _read_event_loop(frame: FrameType, frames: list[_Frame]) -> bool:
     """Give all tasks of a run one invocation, because the frames below did not call each."""
-    if frames and frame.f_code.co_name == "run_until_complete":
+    if frames:
         frames[-1] = frames[-1]._replace(invocation=_invocation(frame))
     return False
 
 
 def _read_django_template(frame: FrameType, frames: list[_Frame]) -> bool:
-    if frame.f_code.co_name != "render_annotated":
-        return False
-    with suppress(AttributeError, KeyError):  # a node that no parser has created
-        node = frame.f_locals["self"]
+    node: Any = variable_of(frame)
+    with suppress(AttributeError):  # a node that no parser has created
         file, line = str(node.origin.name), node.token.lineno
         if frames and frames[-1].file == file:
             # Nested tags are one frame, like the nested statements of a function.
@@ -303,15 +304,22 @@ def _read_django_template(frame: FrameType, frames: list[_Frame]) -> bool:
 
 def _read_django_view(frame: FrameType, frames: list[_Frame]) -> bool:
     """Add the class of a view, which may have inherited all of its code from a library."""
-    if frame.f_code.co_name != "_get_response":
-        return False
-    callback = frame.f_locals.get("callback")
+    callback = variable_of(frame)
     view = getattr(callback, "view_class", None) or getattr(callback, "cls", None)
     if isinstance(view, type) and (place := _place_of(view)):
         name = view.__qualname__
         if not any(each.function.startswith(f"{name}.") for each in frames):
             frames.append(_Frame(*place, name, _invocation(frame)))
     return False
+
+
+_LIBRARY_READERS: Final[Mapping[Role | None, _Reader]] = {
+    Role.RUN: _read_event_loop,
+    Role.TEMPLATE_NODE: _read_django_template,
+    Role.VIEW: _read_django_view,
+}
+_READ_MODULES: Final = recognise(*filter(None, _LIBRARY_READERS))
+recognise(Role.TEMPLATE_MODULE)
 
 
 @functools.lru_cache(MAX_SITES)

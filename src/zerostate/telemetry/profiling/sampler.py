@@ -12,7 +12,13 @@ from time import monotonic, perf_counter, process_time, thread_time, time_ns
 from typing import Final, NamedTuple, final
 
 from zerostate.clock import Clock, SystemClock
-from zerostate.telemetry.profiling.activities import Activity, activities, current_owner
+from zerostate.telemetry.profiling.activities import (
+    ROLES,
+    Activity,
+    activities,
+    current_owner,
+)
+from zerostate.telemetry.profiling.known_frames import recognise
 from zerostate.telemetry.profiling.skid import GilWait, corrected
 from zerostate.telemetry.profiling.stacks import Samples, Sites
 from zerostate.telemetry.recorder import RecordedSpan
@@ -101,6 +107,7 @@ class StackSampler:
 
     def watch(self, open_spans: OpenSpans, *, starts_thread: bool = True) -> None:
         """Sample `open_spans`, on a thread that starts with the first span of a process."""
+        recognise(*ROLES)
         self._open_spans = open_spans
         open_spans.current_owner = current_owner
         previous = open_spans.on_first_span
