@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Runs the telemetry library's tests in two minimal environments, with the oldest and the
 # newest versions of its dependencies. The library is installed as users install it, from
-# the wheel and from Git. Finally, tests the newest Python.
+# the wheel and from Git. Finally, tests the newest Python, and the newest releases of the
+# projects whose private names the library uses.
 #   tools/platforms/test_versions.sh [pytest options]
 # `make lock` selects the versions (tools/environment/lock_versions.py).
 set -euo pipefail
@@ -12,6 +13,8 @@ place=build/versions
 mapfile -t tests < <(grep -rlE --include='test_*.py' \
     'opentelemetry|typing_extensions|grpc|zstandard|structlog' tests/unit/telemetry)
 tests+=(tests/integration/telemetry/test_{export_grpc,readme_example}.py)
+# The tests that depend on private names of the standard library, or of other projects.
+canaries=(tests/unit/telemetry/test_{call_sites,private_patches,stack_sampling}.py)
 export CC="$PWD/tools/environment/quick_cc.sh" ZEROSTATE_COMPILED_IN="$PWD/src/zerostate/compiled"
 mkdir -p "$place"
 
@@ -62,6 +65,25 @@ try_newest() {
         run_tests newest "$@"
 }
 
+# Nothing is pinned here, because users get these releases as soon as they are published.
+try_releases() {
+    local canary=tests/interop/run/canary.py python="$place/releases/bin/python"
+    local packages tools pythons=(.venv/bin/python "$place"/python3.*/venv/bin/python)
+    mapfile -t packages < <(.venv/bin/python "$canary" --requirements)
+    mapfile -t tools < <(grep -oE '^(hypothesis|pytest(-timeout|-trio)?)==\S+' .ci/newest.lock)
+    export PYTHONPATH=src:tests ZEROSTATE_COMPILED=0
+    unset ZEROSTATE_COMPILED_IN
+    # Some projects, such as Django, publish their newest release only for a recent Python.
+    [[ -x "${pythons[-1]}" ]] || unset 'pythons[-1]'
+    # The second installation keeps one project's upper limit from hiding another's release.
+    "${pythons[-1]}" -m venv --clear --without-pip "$place/releases" &&
+        install releases "${packages[@]}" "${tools[@]}" opentelemetry-sdk &&
+        install releases --upgrade --no-deps "${packages[@]}" &&
+        "$python" "$canary" &&
+        "$python" -m pytest --quiet -p kit.library_only --override-ini pythonpath=tests \
+            --confcutdir tests/unit/telemetry "${canaries[@]}"
+}
+
 try_oldest "$@" >"$place/oldest.log" 2>&1 &
 failed=0
 echo "==> the newest versions"
@@ -70,5 +92,7 @@ echo "==> the oldest versions"
 wait $! || failed=1
 cat "$place/oldest.log"
 echo "==> the newest Python"
-INDEX="$index" tools/platforms/test_newest_python.sh "${tests[@]}" "$@" || failed=1
+INDEX="$index" tools/platforms/test_newest_python.sh "${tests[@]}" "${canaries[@]}" "$@" || failed=1
+echo "==> the newest releases of the patched projects"
+(try_releases) || failed=1
 exit "$failed"
