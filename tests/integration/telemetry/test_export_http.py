@@ -318,3 +318,17 @@ def test_vendor_presets_send_documented_headers() -> None:
     assert to_dog.headers["compute_stats"] == "true"
     assert to_relic.headers["api-key"] == "relic-key"
     assert to_dog.payload == to_relic.payload == encode(range(10)).payload
+
+
+def test_export_that_shutdown_interrupts_is_reported_as_timeout(caplog) -> None:
+    with Receiver(Hang()) as receiver:
+        pipeline, ledger = pipeline_to(destination(HttpTarget(url=receiver.url)))
+        put_all(pipeline, ledger, range(3))
+        pipeline.force_flush(0)
+        assert receiver.wait_for_requests(1)
+
+        assert not pipeline.shutdown(SHORT_S)
+        assert all(thread.join(LONG_S) for thread in pipeline._threads)
+
+    [failure] = [text for text in caplog.messages if "failed to export" in text]
+    assert failure.endswith("no response before the shutdown timeout expired")

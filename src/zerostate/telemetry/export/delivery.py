@@ -45,6 +45,10 @@ _DISK_RETRY_S: Final = 5.0
 _MIN_TIMEOUT_S: Final = 0.001
 """Minimum timeout of an attempt, even after the deadline."""
 
+_INTERRUPTED: Final = RetryableFailure(
+    "timeout", "no response before the shutdown timeout expired"
+)
+
 
 @final
 class DeliveryWorker:
@@ -104,6 +108,7 @@ class DeliveryWorker:
         self._drain_until_ns: int | None = None
         self._drain_failures = 0
         self._drain_attempts = DRAIN_ATTEMPTS
+        self._is_sending = self._is_closed = False
         self.is_stopped = False
 
     @property
@@ -192,7 +197,21 @@ class DeliveryWorker:
                 return 0
             return wait_s
         self._is_backoff_skipped = False
-        self._settle(batch, self._attempt(batch))
+        with self._lock:
+            if self.is_stopped:
+                return 0
+            self._is_sending = True
+        try:
+            outcome = self._attempt(batch)
+        finally:
+            with self._lock:
+                self._is_sending = False
+                is_closed, is_abandoned = self._is_closed, self.is_stopped
+            if is_closed:
+                self._close_transport()
+        # An aborted attempt fails with an error that is not its cause.
+        if isinstance(outcome, ExportSuccess) or not is_abandoned:
+            self._settle(batch, outcome)
         return 0
 
     def _next_batch(self) -> Batch | None:
@@ -416,6 +435,7 @@ class DeliveryWorker:
         undelivered.
         """
         with self._lock:
+            is_interrupting = self._is_sending and not self.is_stopped
             self.is_stopped = True
             remaining = [self._current] if self._current is not None else []
             remaining += self._pending
@@ -432,12 +452,25 @@ class DeliveryWorker:
         transport = self._transport
         if transport is not None:
             transport.abort()
+        if is_interrupting:
+            self._report_failure(_INTERRUPTED)
 
     def close(self) -> None:
-        """Release the connection and the spool after sending has stopped."""
+        """Release the connection and the spool after `is_stopped` has become true.
+
+        An attempt in flight closes the connection when it returns. Until then it uses the
+        descriptor's number, which the program's next file would otherwise get.
+        """
+        with self._lock:
+            self._is_closed = True
+            is_sending = self._is_sending
+        if not is_sending:
+            self._close_transport()
+        self._overflow.close()
+
+    def _close_transport(self) -> None:
         if self._transport is not None:
             self._transport.close()
-        self._overflow.close()
 
     def after_fork(self) -> None:
         """Reset in a forked child; pending batches remain the parent's responsibility."""

@@ -46,6 +46,7 @@ class Spool:
         self._base = base = Path(config.directory) / destination
         try:
             self._path, self._descriptor = _acquire_slot(base)
+            self._lock_file = (self._path / _LOCK_NAME).stat()
             spool_file.remove_partial(self._path)
             self._recover_own_slot()
             self._adopt_orphans(base)
@@ -133,13 +134,24 @@ class Spool:
 
     def _reacquire_slot(self) -> None:
         # If the lock file was deleted, another process may own the slot by now.
-        if self._descriptor < 0 or os.fstat(self._descriptor).st_nlink:
+        if self._descriptor < 0 or self._has_lock_file():
             return
         self._path, descriptor = _acquire_slot(self._base)
-        os.close(self._descriptor)
-        self._descriptor = descriptor
+        previous, self._descriptor = self._descriptor, descriptor
+        if previous < 0:  # another thread has called `close` meanwhile
+            self.close()
+        else:
+            os.close(previous)
+        self._lock_file = (self._path / _LOCK_NAME).stat()
         for _, number, _ in _batches(self._path):
             self._next_number = max(self._next_number, number + 1)
+
+    def _has_lock_file(self) -> bool:
+        # By path, because another thread may close the descriptor at any time.
+        try:
+            return os.path.samestat(self._lock_file, (self._path / _LOCK_NAME).stat())
+        except (FileNotFoundError, NotADirectoryError):
+            return False
 
     def drop_missing_batches(self) -> list[SpoolEntry]:
         """Remove and return the entries whose files were deleted.

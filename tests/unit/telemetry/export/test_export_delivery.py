@@ -6,7 +6,7 @@ import math
 import pytest
 
 from kit.export.bench import DOWN, Bench
-from kit.export.fakes import FakeTarget, decode
+from kit.export.fakes import FakeTarget, FakeTransport, decode
 from zerostate.telemetry.export import RetryConfig
 from zerostate.telemetry.export.batch import (
     ExportSuccess,
@@ -323,3 +323,26 @@ def test_attempt_timeout_is_clamped(endless: float) -> None:
     bench.work()
 
     assert target.timeouts == [MAX_WAIT_S]
+
+
+def test_shutdown_during_attempt_reports_timeout_and_leaves_closing_to_worker(
+    monkeypatch, caplog
+) -> None:
+    bench, events = Bench(FakeTarget()), []
+
+    def send_until_shutdown(*_):
+        bench.delivery.abandon()
+        bench.delivery.close()
+        events.append("returned")
+        return RetryableFailure("connection", "connection closed")
+
+    monkeypatch.setattr(FakeTransport, "send", send_until_shutdown)
+    monkeypatch.setattr(FakeTransport, "close", lambda _: events.append("closed"))
+    bench.offer(1)
+
+    bench.step()
+
+    assert events == ["returned", "closed"]
+    [message] = caplog.messages
+    assert message.endswith("spans: no response before the shutdown timeout expired")
+    assert bench.at.dropped == {"shutdown": 1}

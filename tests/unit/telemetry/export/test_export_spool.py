@@ -7,6 +7,7 @@ from kit.systems import IS_WINDOWS
 from zerostate._base.platform.files import is_private
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export import SpoolConfig, spool_file
+from zerostate.telemetry.export import spool as spool_module
 from zerostate.telemetry.export.spool import MAX_CORRUPT_FILES, Spool
 
 PAYLOAD = b"span" * 25  # 100 bytes, 116 on disk
@@ -290,3 +291,24 @@ def test_reacquired_slot_retains_its_batches(tmp_path: Path) -> None:
 
     assert read_all(first) == [b"mine", b"more"]
     first.close()
+
+
+@pytest.mark.skipif(IS_WINDOWS, reason="deletes a directory with an open file")
+def test_close_while_slot_is_reacquired_releases_the_new_slot(
+    tmp_path: Path, monkeypatch
+) -> None:
+    spool = open_spool(tmp_path / "spool")
+    shutil.rmtree(tmp_path / "spool")
+    acquire = spool_module._acquire_slot
+
+    def close_and_acquire(base):
+        spool.close()
+        return acquire(base)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(spool_module, "_acquire_slot", close_and_acquire)
+        spool.write(b"late", 1, never, written=yes)
+
+    successor = open_spool(tmp_path / "spool")
+    assert read_all(successor) == [b"late"]
+    successor.close()
