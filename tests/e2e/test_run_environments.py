@@ -108,7 +108,7 @@ def query():
 def main():
     print(trace.get_tracer_provider().resource_attributes["service.version"])
     query()
-    runpy.run_path("plugin.py")
+    runpy.run_path("plugins/audit.py")
 """
 SCRIPT = "env/Scripts/shop" if IS_WINDOWS else "env/bin/shop"
 COMMAND = "import sys\nfrom shop import main\nsys.exit(main())"
@@ -123,7 +123,7 @@ def test_launched_package_is_the_application_unless_it_runs_the_users_code(
         packages / "shop/__main__.py": COMMAND,
         packages / "acme_shop-2.5.dist-info/METADATA": "Name: acme-shop",
         SCRIPT: COMMAND,
-        "plugin.py": "import shop; shop.query()",
+        "plugins/audit.py": "import shop; shop.query()",
     }
     environment = str(tmp_path / "env")
     done = run(
@@ -133,4 +133,47 @@ def test_launched_package_is_the_application_unless_it_runs_the_users_code(
     assert done.stdout.split() == ["2.5"], done.stderr
     spans = (tmp_path / "run.jsonl").read_text()
     paths = re.findall(r'"code.file.path".*?"stringValue": ?"(.*?)"', spans)
-    assert paths == ["shop/__init__.py", "plugin.py"]
+    assert paths == ["shop/__init__.py", "plugins/audit.py"]
+
+
+VERSIONS = """import os, subprocess, sys
+from opentelemetry import trace
+def main():
+    resource = trace.get_tracer_provider().resource_attributes
+    print(resource.get("service.version"), flush=True)
+    if "IS_CHILD" not in os.environ:
+        subprocess.run([sys.executable, "-m", "shop"], env={**os.environ, "IS_CHILD": "1"})
+"""
+
+
+@pytest.mark.parametrize(
+    ("arguments", "project", "version"),
+    [
+        ("run dash.py", {"dash.py": ""}, None),
+        ("--app=jobs/nightly.py:main", {}, None),
+        ("worker.Settings", {"worker.py": ""}, None),
+        ("worker", {"worker.py": ""}, None),
+        ("jobs.nightly:main", {"jobs/nightly.py": ""}, None),
+        ("orders.worker.Settings", {}, None),
+        ("crawl", {"news/__init__.py": "", "news/items.py": "import shop"}, None),
+        ("", {"shopfile.py": "import os\nfrom shop.tasks import task"}, None),
+        ("serve orders.db", {"orders.db": "", "backup.py": "import shopping"}, "2.5"),
+        ("orders data data.new shop.admin:app", {"data/rows.csv": ""}, "2.5"),
+        ("", {"src/shop/__init__.py": "", "conftest.py": "import shop"}, "2.5"),
+    ],
+)
+def test_launched_package_gives_its_version_unless_it_is_a_framework(
+    arguments, project, version, packages, tmp_path
+):
+    files = {
+        packages / "shop/__init__.py": VERSIONS,
+        packages / "shop/__main__.py": COMMAND,
+        packages / "shop-2.5.dist-info/METADATA": "Name: shop",
+        packages / "orders/__init__.py": "",
+        SCRIPT: COMMAND,
+        **project,
+    }
+    command = ("--tree", "python", SCRIPT, *arguments.split())
+    done = run(tmp_path, files, *command, VIRTUAL_ENV=str(tmp_path / "env"))
+
+    assert done.stdout.split() == [str(version)] * 2, done.stderr
