@@ -56,6 +56,16 @@ _DRIVERS: Final = (
 )
 """The instrumentations that `drivers` completes."""
 
+_HTTP_CLIENTS: Final = (
+    "aiohttp-client",
+    "httpx",
+    "httpx2",
+    "requests",
+    "urllib",
+    "urllib3",
+)
+"""The instrumentations that `response_bodies` completes."""
+
 _OPTIONS: Final[dict[str, dict[str, object]]] = {
     # Its handler would export each record a second time.
     "logging": {"enable_log_auto_instrumentation": False},
@@ -196,12 +206,7 @@ class _Activator:
             instrumentor = entry.load()()
             is_active = getattr(instrumentor, "is_instrumented_by_opentelemetry", False)
             if not is_active and _make_safe(entry):
-                options = self._options | _OPTIONS.get(entry.name, {})
-                if hasattr(instrumentor, "instrument_client") or entry.name == "pika":
-                    provider: Any = options.get("tracer_provider")
-                    options["tracer_provider"] = YieldingProvider(
-                        provider or trace.get_tracer_provider(), is_automatic
-                    )
+                options = self._options_of(entry.name, instrumentor)
                 if entry.name == "aiohttp-client":
                     yield_to_trace_configs(entry.module)
                 instrumentor.instrument(skip_dep_check=True, **options)
@@ -212,6 +217,18 @@ class _Activator:
             if not _lacks_library(entry, error):
                 reason = f"{type(error).__name__}: {error}"
                 self._note(f"{entry.name} is not traced: {reason}")
+
+    def _options_of(self, name: str, instrumentor: object) -> dict[str, object]:
+        options = self._options | _OPTIONS.get(name, {})
+        provider: Any = options.get("tracer_provider") or trace.get_tracer_provider()
+        if hasattr(instrumentor, "instrument_client") or name == "pika":
+            provider = YieldingProvider(provider, is_automatic)
+            options["tracer_provider"] = provider
+        if name in _HTTP_CLIENTS:
+            from zerostate.telemetry.program import response_bodies  # noqa: PLC0415  # only on use
+
+            options |= response_bodies.body_options(name, provider)
+        return options
 
     def _adapt_driver(self, entry: metadata.EntryPoint, instrumentor: object) -> None:
         from zerostate.telemetry.program import drivers  # noqa: PLC0415  # only on use

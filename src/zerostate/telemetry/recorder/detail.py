@@ -1,9 +1,9 @@
 """Optional span data: events, links, status and dropped counts."""
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple, final
+from typing import TYPE_CHECKING, NamedTuple, Protocol, final
 
-from opentelemetry.trace import Span, SpanContext, StatusCode
+from opentelemetry.trace import SpanContext, StatusCode
 from opentelemetry.util.types import AnyValue
 
 if TYPE_CHECKING:
@@ -21,6 +21,12 @@ class SpanLink(NamedTuple):
     context: SpanContext
     attributes: dict[str, AnyValue]
     dropped_attributes: int
+
+
+class Unfinished(Protocol):
+    """A span that ends with its parent at the latest, or an object that represents one."""
+
+    def end(self, end_time: int, /) -> None: ...
 
 
 @final
@@ -52,10 +58,10 @@ class SpanDetail:
         """The latest exception that the program has handled; dropped at the span's end."""
         self.is_held = False
         """Whether the next call of ``end`` leaves the span open."""
-        self.unfinished: dict[Span, int] | None = None
+        self.unfinished: dict[Unfinished, int] | None = None
 
 
-def end_all(ends_ns: dict[Span, int]) -> None:
+def end_all(ends_ns: dict[Unfinished, int]) -> None:
     """End and remove each span. Other threads may remove some meanwhile."""
     with suppress(KeyError):
         while True:

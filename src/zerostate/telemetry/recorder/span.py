@@ -29,7 +29,13 @@ from zerostate.telemetry.recorder.bits import (
     SETS_STATUS,
 )
 from zerostate.telemetry.recorder.coerce import as_text, as_time_ns
-from zerostate.telemetry.recorder.detail import SpanDetail, SpanEvent, SpanLink, end_all
+from zerostate.telemetry.recorder.detail import (
+    SpanDetail,
+    SpanEvent,
+    SpanLink,
+    Unfinished,
+    end_all,
+)
 from zerostate.telemetry.recorder.exception_summary import ExceptionSummary
 from zerostate.telemetry.recorder.rewriting import RewritableView
 from zerostate.telemetry.recorder.stacktrace import (
@@ -239,7 +245,7 @@ class RecordedSpan(RewritableView, Span):
         """Keep the span open until both its owner and the caller have called `end`."""
         self._ensure_detail().is_held = True
 
-    def unfinished_children(self) -> dict[Span, int]:
+    def unfinished_children(self) -> dict[Unfinished, int]:
         """Return the children to end with this span at the latest, with their end times."""
         detail = self.detail or self._ensure_detail()
         if detail.unfinished is None:
