@@ -84,6 +84,7 @@ SECRETS = {
         (f"/bot123456:{BODY}/getMe", BODY),
         (f"/services/T01/B01/{BODY}", BODY),
         (f"/api/webhooks/{10**17}/{BODY}", BODY),
+        (f"/triggers/T01/{DIGITS}/{BODY}", BODY),
     ],
     "quoted_argument": [
         (f"['db', '--password', '{BODY}']", BODY),
@@ -94,6 +95,15 @@ SECRETS = {
         (f"postgresql://user:{BODY}@host:5432/db", BODY),
         (f"redis://:{BODY}@host", BODY),
         (f"amqp://user:{BODY}@x@host/", BODY),
+    ],
+    "database_password": [
+        (f"user:{BODY}@tcp(host)/db", BODY),
+        (f"user/{BODY}@//host/db", BODY),
+    ],
+    "prefixed_token": [
+        ("zs" + f"_{BODY}", BODY),
+        ("zsinvite" + f"1{BODY}", BODY),
+        ("SG" + f".{BODY}.{BODY}", BODY),
     ],
 }
 

@@ -4,10 +4,10 @@ import re
 from typing import Final
 
 from zerostate._base.redaction.message_assignments import MessageScanner
+from zerostate._base.redaction.preconditions import contains_any
 from zerostate._base.redaction.secret_names import MASK, REDACTED
 from zerostate._base.redaction.secret_patterns import (
     SECRET_PATTERNS,
-    contains_any,
     fold,
     may_hold_secret,
 )

@@ -17,6 +17,13 @@ from zerostate._base.redaction.assignments import (
     Scanner,
     assignment_pattern,
 )
+from zerostate._base.redaction.database_addresses import DATABASE_PASSWORD
+from zerostate._base.redaction.preconditions import (
+    may_hold_chat_address,
+    may_hold_database_address,
+    may_hold_token,
+)
+from zerostate._base.redaction.prefixed_tokens import PREFIXED_TOKEN
 from zerostate._base.redaction.secret_names import (
     NAMES,
     OPTION,
@@ -50,6 +57,9 @@ class SecretPattern:
     because case-insensitive matching is about ten times slower.
     """
 
+    precondition: Callable[[str], bool] | None = None
+    """A quick check for a pattern whose triggers are common, or empty."""
+
     @property
     def pattern(self) -> re.Pattern[str]:
         return _compiled(self.source)
@@ -62,6 +72,8 @@ class SecretPattern:
         scanner: type[Scanner] = Scanner,
     ) -> str:
         """Return `text` with all matches replaced. `folded` is ``fold(text)``."""
+        if self.precondition is not None and not self.precondition(text):
+            return text
         if self.replacement is not None:
             return self.pattern.sub(partial(self.replacement, marker), text)
         is_header = self.name == "header"
@@ -85,54 +97,47 @@ def may_hold_secret(text: str) -> bool:  # noqa: PLR0911  # checks are ordered b
     """Return False if no pattern can match `text`; True means that a full scan is needed."""
     if find_mark(text) is None:
         return False
-    if "AKIA" in text or "ASIA" in text or "AIza" in text:
+    if may_hold_token(text):
         return True
     if text.isalnum():
         return False  # an id: all other patterns need punctuation or a space
-    if "eyJ" in text or ("://" in text and "@" in text):
+    if "eyJ" in text or ("@" in text and "://" in text):
         return True
     if "\\" in text and ("\\u00" in text or "\\/" in text):
-        return True  # JSON escapes can hide any of the marks below
-    if ("_" in text or "-" in text) and contains_any(text, _MARKS):
+        return True  # JSON escapes can hide any of the other marks
+    if ("@" in text or "…" in text) and may_hold_database_address(text):
         return True
-    if "/" in text and (
-        "/bot" in text or "/services/T" in text or "/webhooks/" in text
-    ):
+    if "/" in text and may_hold_chat_address(text):
         return True
     folded = text.lower()
-    if "bearer" in folded or "basic" in folded:
+    if "b" in folded and ("bearer" in folded or "basic" in folded):
         return True
     has_operator = "=" in text or ":" in text or "%3" in text or "--" in text
-    return has_operator and contains_any(folded, _SECRET_WORDS)
+    return has_operator and _has_secret_name(folded)
 
 
-def contains_any(text: str, parts: tuple[str, ...]) -> bool:
-    for part in parts:  # noqa: SIM110  # faster than a generator
-        if part in text:
-            return True
-    return False
+def _has_secret_name(folded: str) -> bool:
+    return (
+        "secret" in folded
+        or "credential" in folded
+        or "auth" in folded
+        or ("p" in folded and ("pass" in folded or "phrase" in folded))
+        or ("k" in folded and ("key" in folded or "token" in folded))
+        or ("k" in folded and "cookie" in folded)
+        or ("w" in folded and ("pwd" in folded or "jwt" in folded))
+        or ("g" in folded and ("sig" in folded or "string" in folded))
+        or ("m" in folded and "mnemonic" in folded)
+    )
 
 
-find_mark: Final = re.compile(r"[-_ \t%=:IJBk](?<![^/]B)(?<![^o]k)").search
-"""Searches for a character that every secret pattern requires: punctuation, a space,
-the I of ``AKIA``, ``ASIA`` and ``AIza``, the J of ``eyJ``, Slack's ``/B`` or the k of
-``webhooks``. Most names and paths have none. A leading set is faster than alternatives.
+find_mark: Final = re.compile(
+    r"-|_| |\t|%|=|:|~|I|J|B(?<=/B)|E(?<=/E)|T(?<=/T)|k(?<=ok)"
+    r"|@[(/]|G\.|CAES|zsinvite"
+).search
+"""Searches for something that every secret pattern requires: punctuation, a space, the I of
+``AKIA``, ``ASIA`` and ``AIza``, the J of ``eyJ``, or a part of an address or a prefix that has
+none of these. Most names and paths have none. For speed, each alternative starts with a rare literal.
 """
-
-_SECRET_WORDS: Final = (
-    *("pass", "key", "token", "secret", "auth", "cookie", "pwd"),
-    *("credential", "mnemonic", "phrase", "sig", "jwt", "string"),
-)
-_MARKS: Final = (
-    "gh",
-    "github",
-    "glpat-",
-    "xox",
-    "k_live_",
-    "k_test_",
-    "sk-",
-    "PRIVATE KEY",
-)
 
 
 def _entire_match(marker: str, _: re.Match[str]) -> str:
@@ -140,7 +145,7 @@ def _entire_match(marker: str, _: re.Match[str]) -> str:
 
 
 def _after_context(marker: str, match: re.Match[str]) -> str:
-    return match[1] + marker
+    return match[match.lastindex or 1] + marker
 
 
 def _without_credentials(marker: str, match: re.Match[str]) -> str:
@@ -158,12 +163,16 @@ def _secret_pattern(
     triggers: str,
     pattern: str,
     replacement: _Replacement | None = _entire_match,
+    precondition: Callable[[str], bool] | None = None,
 ) -> SecretPattern:
-    return SecretPattern(name, tuple(triggers.split("|")), pattern, replacement)
+    words = tuple(triggers.split("|"))
+    return SecretPattern(name, words, pattern, replacement, precondition)
 
 
 _QUOTE: Final = r"\\{0,7}+[\"']"
 _COLON: Final = rf"{_QUOTE} ?: ?"
+_ESCAPED_SIGNATURE: Final = r"sig(?:(?<=&amp;sig)|(?<=\\u0026sig)|(?<=%26sig))"
+"""The secret of a workflow of Teams, in HTML, in JSON or inside another URL."""
 
 PRIVATE_KEY: Final = _secret_pattern(
     "private_key",
@@ -174,6 +183,20 @@ PRIVATE_KEY: Final = _secret_pattern(
 
 JSON_ARGUMENT: Final = re.compile(rf'"{OPTION}"(\s*+,\s*+"(?!-)(?:\\.|[^"\\])+")')
 """An option in a JSON array. The group has the separator and the secret argument."""
+
+_CHAT_PATHS: Final = (
+    r"/bot[0-9]{5,16}(?::|%3[Aa])",  # Telegram
+    r"/services/T[A-Z0-9]{2,16}/B[A-Z0-9]{2,16}/",  # Slack
+    r"/triggers/[ET][A-Z0-9]{2,16}/[0-9]{6,20}/",
+    r"/workflows/[ET][A-Z0-9]{2,16}/A[A-Z0-9]{2,16}/[0-9]{6,20}/",
+    r"/api/(?:v[0-9]{1,2}/)?webhooks/[0-9]{17,20}/",  # Discord
+    r"/IncomingWebhook/(?=[\w-]{32}|[\w-]{1,32}…)",  # the connectors of Teams
+    r"/hooks/(?=[a-z0-9]{26}(?![\w-])|[a-z]{0,25}[0-9][a-z0-9]{0,25}…)",  # Mattermost
+    r"/hooks/[A-Za-z0-9]{17,24}/(?=[A-Za-z0-9]{48}|\w{1,48}…)",  # Rocket.Chat
+    # Anybody who knows a topic of the public server can read it.
+    r"(?:://| )ntfy\.sh/(?!(?:v1|docs|app|file|static)(?![\w-]))",
+)
+"""What precedes the secret in the URL of a chat. Some clients omit the host."""
 
 SECRET_PATTERNS: Final = (
     PRIVATE_KEY,
@@ -211,11 +234,10 @@ SECRET_PATTERNS: Final = (
     ),
     _secret_pattern(
         "chat_token",
-        "/bot|/services/t|/webhooks/",
-        # The paths of Telegram, Slack and Discord. Some clients omit the host.
-        r"(/bot[0-9]{5,16}(?::|%3[Aa])|/services/T[A-Z0-9]{2,16}/B[A-Z0-9]{2,16}/"
-        r"|/api/(?:v[0-9]{1,2}/)?webhooks/[0-9]{17,20}/)[\w-]++",
+        "/",
+        rf"({'|'.join(_CHAT_PATHS)})(?:(?<=Webhook/)[\w/-]++|[\w-]++)",
         _after_context,
+        may_hold_chat_address,
     ),
     _secret_pattern(
         "bearer",
@@ -280,7 +302,7 @@ SECRET_PATTERNS: Final = (
         "token|sig|key|string|auth",
         # "unexpected token: x" is prose; "token=x" and '"token": x' are not.
         assignment_pattern(
-            f"token|(?<=[?&])(?:sig|key|auth)|{PARAMETER_NAMES}",
+            f"token|(?<=[?&])(?:sig|key|auth)|{_ESCAPED_SIGNATURE}|{PARAMETER_NAMES}",
             needs_quote_for_colon=True,
         ),
         None,
@@ -297,5 +319,14 @@ SECRET_PATTERNS: Final = (
         rf"(://[^\s/:@?#\"']*+:)(?!(?:{PLACEHOLDER})@)[^\s/\"'<>]+(?=@)",
         _after_context,
     ),
+    # The remaining patterns find only what no name or scheme has identified as a secret.
+    _secret_pattern(
+        "database_password",
+        "@|…",
+        DATABASE_PASSWORD,
+        _after_context,
+        may_hold_database_address,
+    ),
+    _secret_pattern("prefixed_token", "", PREFIXED_TOKEN, precondition=may_hold_token),
 )
 """All built-in patterns, in matching order: those with the longest matches first."""

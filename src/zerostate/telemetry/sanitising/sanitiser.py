@@ -11,6 +11,7 @@ from typing import Any, Final, Literal, final, get_args
 
 from opentelemetry.util.types import AttributeValue
 
+from zerostate._base.redaction.preconditions import contains_any
 from zerostate._base.redaction.secret_names import (
     REDACTED,
     SecretNames,
@@ -25,7 +26,6 @@ from zerostate._base.redaction.secret_patterns import (
     PRIVATE_KEY,
     SECRET_PATTERNS,
     SecretPattern,
-    contains_any,
     fold,
     may_hold_secret,
 )
