@@ -193,16 +193,40 @@ def test_tasks_that_inherit_a_span_share_its_time(process):
     async def right(future):
         await future
 
+    async def outside(future):
+        await asyncio.sleep(0)
+        process.sample()
+        future.set_result(None)
+
     async def main():
         loop = asyncio.get_running_loop()
         future = loop.create_future()
-        loop.call_soon(loop.call_soon, process.sample)
-        loop.call_soon(loop.call_soon, future.set_result, None)
-        await asyncio.gather(left(future), right(future))
+        sampling = loop.create_task(outside(future), context=contextvars.Context())
+        await asyncio.gather(left(future), right(future), sampling)
 
     with process.span("root"):
         asyncio.run(main())
     assert process.functions("root") == pytest.approx({"left": 0.475, "right": 0.475})
+
+
+def test_callback_of_an_event_loop_replaces_a_launched_package_that_waits(
+    process, monkeypatch
+):
+    worker = {}
+    source = "async def poll(future): await future"
+    exec(compile(source, "/site-packages/worker/main.py", "exec"), worker)
+    monkeypatch.setattr(stacks, "LAUNCHED", ["/site-packages/worker/"])
+
+    def on_message(future):
+        process.sample()
+        future.set_result(None)
+
+    with process.span("root"), asyncio.Runner() as runner:
+        loop = runner.get_loop()
+        future = loop.create_future()
+        loop.call_soon(loop.call_soon, on_message, future)
+        runner.run(worker["poll"](future))
+    assert process.functions("root") == pytest.approx({"on_message": 0.95})
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,8 @@ import gc
 import sys
 import weakref
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from inspect import CO_COROUTINE
+from itertools import islice, takewhile
 from threading import get_ident
 from types import (
     AsyncGeneratorType,
@@ -22,7 +24,7 @@ from typing import Any, Final, NamedTuple
 from opentelemetry.context import _RUNTIME_CONTEXT
 
 from zerostate.telemetry.profiling.known_frames import role_of, variable_of
-from zerostate.telemetry.profiling.stacks import Sites, capture
+from zerostate.telemetry.profiling.stacks import Sites, capture, site_of
 from zerostate.telemetry.runtime.private_frames import Role
 from zerostate.telemetry.runtime.runtime_context import SPAN_KEY
 
@@ -116,7 +118,7 @@ def activities(
             tasks.update(sys.modules["asyncio"].all_tasks(loop))
         if span is not None:
             sites = capture(frames)
-            rank = 0 if loops else _rank(sites)
+            rank = _rank(sites) if not loops or _is_in_callback(frames, loops) else 0
             yield Activity(span, sites, thread_id, rank, frames[-2:])
     count = 0
     for task in tasks:
@@ -125,6 +127,41 @@ def activities(
             yield activity
             if (count := count + 1) == MAX_TASKS:
                 return
+
+
+def untraced_stacks(
+    owners: Iterable[object], traced: Container[object]
+) -> Iterator[list[FrameType]]:
+    """Yield the frames of each thread and asyncio task that is in no span of `traced`.
+
+    Args:
+        owners: The `current_owner` of each open span.
+    """
+    _, thread_spans = _split_owners(owners, traced)
+    for thread_id, frames in _thread_frames().items():
+        job_span, loops = _job_span_and_loops(frames)
+        if job_span in traced or thread_id in thread_spans:
+            continue
+        loops.discard(None)
+        asyncio: Any = sys.modules.get("asyncio")
+        running = [asyncio.current_task(loop) for loop in loops]
+        if any(task and _span_of(_task_context(task)) in traced for task in running):
+            pass
+        elif loops or not any(f.f_code.co_flags & CO_COROUTINE for f in frames):
+            # Otherwise a task of an unknown loop is running, whose span is unknown too.
+            yield frames
+        for loop in loops:
+            for task in islice(asyncio.all_tasks(loop), MAX_TASKS):
+                if task not in running and _span_of(_task_context(task)) not in traced:
+                    yield list(_suspended_frames(task.get_coro()))
+
+
+def _is_in_callback(frames: Sequence[FrameType], loops: set[object]) -> bool:
+    """Return whether an event loop runs code of the application outside any task."""
+    if None in loops or any(map(sys.modules["asyncio"].current_task, loops)):
+        return False
+    called = takewhile(lambda f: role_of(f.f_code) is not Role.LOOP, reversed(frames))
+    return any(site_of(frame).is_application for frame in called)
 
 
 def _job_span_and_loops(frames: Iterable[FrameType]) -> tuple[object, set[object]]:
@@ -241,11 +278,15 @@ def _suspended_frames(awaitable: object) -> Iterator[FrameType]:
 
 
 def _rank(sites: Sites, *, is_join: bool = False) -> int:
-    """Prefer application code to library code, and work to waiting for other work."""
+    """Prefer application code to library code, and work to waiting for other work.
+
+    As within one stack, a launched package yields to code that is not installed.
+    """
     if not sites:
         return 0
     is_join = is_join or _awaits_other_work(sites)
-    return 1 + 2 * any(site.is_application for site in sites) + (not is_join)
+    closeness = max(site.is_application * (2 - site.is_launched) for site in sites)
+    return 1 + 2 * closeness + (not is_join)
 
 
 def _awaits_other_work(sites: Sites) -> bool:

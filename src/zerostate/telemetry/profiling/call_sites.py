@@ -211,7 +211,7 @@ def _launched_frames(*, only_innermost: bool) -> list[_Frame]:
         if code.co_filename.startswith(paths):
             line = site_of(frame).line
             frames.append(
-                _Frame(code.co_filename, line, code.co_qualname, _invocation(frame))
+                _Frame(code.co_filename, line, code.co_qualname, invocation_of(frame))
             )
             if only_innermost:
                 break
@@ -261,7 +261,9 @@ def _read_application(frame: FrameType, frames: list[_Frame]) -> bool:
         line, function = site.line, site.code.co_qualname
         if template := frame.f_globals.get(JINJA_TEMPLATE):
             line, function = template.get_corresponding_lineno(line), _TEMPLATE
-        frames.append(_Frame(site.code.co_filename, line, function, _invocation(frame)))
+        frames.append(
+            _Frame(site.code.co_filename, line, function, invocation_of(frame))
+        )
         if type(known := frame.f_trace) is _Invocation and not is_generated:
             known.offset, known.latest = site.offset, frames[-1]
     return False
@@ -286,7 +288,7 @@ def _read_library(frame: FrameType, frames: list[_Frame]) -> bool:
 def _read_event_loop(frame: FrameType, frames: list[_Frame]) -> bool:
     """Give all tasks of a run one invocation, because the frames below did not call each."""
     if frames:
-        frames[-1] = frames[-1]._replace(invocation=_invocation(frame))
+        frames[-1] = frames[-1]._replace(invocation=invocation_of(frame))
     return False
 
 
@@ -298,7 +300,7 @@ def _read_django_template(frame: FrameType, frames: list[_Frame]) -> bool:
             # Nested tags are one frame, like the nested statements of a function.
             line = frames.pop().line
         if not file.startswith("<") and is_application_file(file):
-            frames.append(_Frame(file, line, _TEMPLATE, _invocation(frame)))
+            frames.append(_Frame(file, line, _TEMPLATE, invocation_of(frame)))
     return False
 
 
@@ -309,7 +311,7 @@ def _read_django_view(frame: FrameType, frames: list[_Frame]) -> bool:
     if isinstance(view, type) and (place := _place_of(view)):
         name = view.__qualname__
         if not any(each.function.startswith(f"{name}.") for each in frames):
-            frames.append(_Frame(*place, name, _invocation(frame)))
+            frames.append(_Frame(*place, name, invocation_of(frame)))
     return False
 
 
@@ -376,7 +378,8 @@ class _ResumedInvocation(_Invocation):
             frame.f_trace = _ResumedInvocation(frame, self.number)
 
 
-def _invocation(frame: FrameType) -> int:
+def invocation_of(frame: FrameType) -> int:
+    """Return a number that no other call of any function has."""
     trace = frame.f_trace
     if not isinstance(trace, _Invocation):
         if frame.f_code.co_flags & _RESUMABLE and sys.gettrace() is not None:

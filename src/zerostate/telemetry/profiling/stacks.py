@@ -46,6 +46,13 @@ _TRACER_PATHS: Final = (
     _PACKAGE_DIRS[-1],
 )
 
+IMPORTLIB: Final = "<frozen importlib"
+
+JOB_STUB: Final = "_zerostate_original"
+"""The variable that identifies the code with which ``--job`` has replaced a function's."""
+
+_JOB_WRAPPERS: Final = f"{_TRACER_PATHS[0]}program{os.sep}job_functions.py"
+
 LAUNCHED: Final[list[str]] = []
 """The path of the installed package that ``zerostate run`` has launched, if any.
 
@@ -62,6 +69,7 @@ class Site:
         "code",
         "is_application",
         "is_hidden",
+        "is_launched",
         "is_tracer",
         "launched",
         "line",
@@ -81,12 +89,15 @@ class Site:
         self.offset: Final = offset
         self.line: Final = line
         file = self.code.co_filename
-        self.is_hidden: Final = file.startswith("<frozen importlib")
+        self.is_hidden: Final = (
+            file.startswith((IMPORTLIB, _JOB_WRAPPERS)) or JOB_STUB in code.co_varnames
+        )
         # Generated code, such as the methods of a dataclass, belongs to its caller.
         is_generated = file.startswith("<") and is_called
         self.is_application: Final = is_launched or (
             not is_generated and is_application_file(file)
         )
+        self.is_launched: Final = is_launched
         self.is_tracer: Final = any(path in file for path in _TRACER_PATHS)
         self.launched: Site | None = None
         """The same instruction as part of the application, if it is in `LAUNCHED`."""
