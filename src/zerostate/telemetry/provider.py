@@ -34,11 +34,15 @@ if TYPE_CHECKING:
     from opentelemetry.sdk.trace import SpanProcessor
 
 _SERVER: Final = SpanKind.SERVER
+_CONSUMER: Final = SpanKind.CONSUMER
 
 _ServerHook: TypeAlias = Callable[[str, Attributes], Callable[[Span], None] | None]
 
 server_span_hook: _ServerHook | None = None
 """Called before a global tracer starts a server span; its result receives that span."""
+
+consumer_span_hook: Callable[[], None] | None = None
+"""Called before a global tracer starts a consumer span."""
 
 
 @final
@@ -200,6 +204,8 @@ class _DelegatingTracer(Tracer):
         adopt = None
         if kind is _SERVER and server_span_hook is not None:
             adopt = server_span_hook(name, attributes)
+        elif kind is _CONSUMER and consumer_span_hook is not None:
+            consumer_span_hook()
         span = self._tracer.start_span(
             name,
             context,
@@ -240,7 +246,7 @@ class _DelegatingTracer(Tracer):
             set_status_on_exception,
             end_on_exit,
         )
-        if kind is _SERVER and hasattr(opened, "tracer"):
+        if (kind is _SERVER or kind is _CONSUMER) and hasattr(opened, "tracer"):
             opened.tracer = self  # the recorder's then starts its span through the hook
         return opened
 

@@ -190,6 +190,10 @@ class SpanContextManager(AbstractContextManager[Span]):
         self._span.set_attributes(dict(attributes))
         return True
 
+    def discard(self) -> None:
+        """Leave the block without exporting its span."""
+        self._close(is_discarded=True)
+
     def succeed(self) -> None:
         """Set the status to OK on exit unless a failure is recorded."""
         self._succeeded = True

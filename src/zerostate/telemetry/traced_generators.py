@@ -46,7 +46,7 @@ def wrap_async_generator(
     async def generate(*args: object, **kwargs: object) -> AsyncGenerator[Any, Any]:
         generator = function(*args, **kwargs)
         step = _Step(new_block(), is_context_manager=_is_resumed_by_contextlib())
-        resumption = _first_resumption(generator)
+        resumption = first_resumption(generator)
         while True:
             try:
                 with step:
@@ -61,9 +61,10 @@ def wrap_async_generator(
     return generate
 
 
-def _first_resumption(generator: AsyncGenerator[Any, Any]) -> Awaitable[Any]:
-    # The wrapper closes the generator. If the event loop tracked both, it would close
-    # them concurrently at shutdown, which is an error.
+def first_resumption(generator: AsyncGenerator[Any, Any]) -> Awaitable[Any]:
+    """Start a generator that only its wrapper will close."""
+    # If the event loop tracked both, it would close them concurrently at shutdown, which
+    # is an error.
     hooks = sys.get_asyncgen_hooks()
     sys.set_asyncgen_hooks(firstiter=None, finalizer=lambda _: None)
     try:

@@ -173,6 +173,21 @@ threading.Thread(target=serve, daemon=True).start()
 client = pymemcache.Client(listener.getsockname())
 print(client.get("cart"), client.get(key=b"cart"), client.get_many(["cart"]))
 """,
+    "remoulade": """
+import remoulade
+from remoulade.brokers.stub import StubBroker
+remoulade.set_broker(broker := StubBroker())
+@remoulade.actor(max_retries=0)
+def charge(amount, currency):
+    print(currency, 10 // amount)
+remoulade.declare_actors([charge])
+for amount in 5, 0:
+    charge.send(amount, currency="EUR")
+(worker := remoulade.Worker(broker, worker_threads=1)).start()
+broker.join(charge.queue_name)
+worker.stop()
+print(len(broker.dead_letters))
+""",
     "sqlalchemy": """
 import sqlalchemy
 with sqlalchemy.create_engine("sqlite://").begin() as connection:

@@ -47,6 +47,8 @@ class Exits:
             EXIT_TIMEOUT_S if settings.exports else run_file.EXIT_TIMEOUT_S
         )
         self._collect_metrics = collect_metrics
+        self.reports: list[Callable[[bool], None]] = []
+        """Last messages, each of which is told whether a signal has stopped the process."""
         atexit.register(self._exit)
         processes.before_termination(self._terminate)
         processes.before_immediate_exit(self._exit_immediately)
@@ -124,6 +126,8 @@ class Exits:
 
     def _flush(self, code: int | None, failure: str) -> None:
         WATCH.report()
+        for report in self.reports:
+            report(bool(failure) or self._root.is_stopped)
         end_statements()
         self._root.exit(code=code, failure=failure)
         self._collect_metrics()

@@ -77,6 +77,14 @@ def _parser() -> argparse.ArgumentParser:
         " exported too only with --endpoint.",
     )
     add(
+        "--job",
+        metavar="MODULE:FUNCTION",
+        type=_job_name,
+        action="append",
+        default=[],
+        help="Give each call of this function or method its own trace. May be repeated.",
+    )
+    add(
         "--root-span",
         action=argparse.BooleanOptionalAction,
         help="Wrap the program in one span. Default: unless it is a server.",
@@ -89,6 +97,22 @@ def _parser() -> argparse.ArgumentParser:
     add("-m", dest="module", nargs=argparse.REMAINDER, help="Run a module.")
     add("program", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
     return parser
+
+
+def _job_name(text: str) -> tuple[str, str]:
+    """Return the module and the function. The module may be given as the path of its file."""
+    module, _, function = text.strip().removesuffix("()").rpartition(":")
+    if module.endswith(".py"):
+        path = Path(os.path.normpath(module.removesuffix(".py")))
+        parts = [part for part in path.parts if part not in {"..", path.anchor}]
+        module = ".".join(parts).removesuffix(".__init__")
+    is_module = all(module.split(".")) and not {"/", "\\", ":"} & set(module)
+    if not is_module or not all(map(str.isidentifier, function.split("."))):
+        raise argparse.ArgumentTypeError(
+            f"{text!r} is not of the form MODULE:FUNCTION, such as shop.tasks:send_mail or"
+            " worker.py:Worker.handle"
+        )
+    return module, function
 
 
 def main(arguments: Sequence[str], *, own_python: bool = False) -> int:
@@ -118,7 +142,7 @@ def main(arguments: Sequence[str], *, own_python: bool = False) -> int:
     except ConfigError as error:
         note(str(error))
         return _EXIT_INPUT
-    settings._replace(root_span=options.root_span).save()
+    settings._replace(root_span=options.root_span, jobs=options.job).save()
     _prepare_environment(options)
     return _execute(command)
 

@@ -18,6 +18,7 @@ class RunSettings(NamedTuple):
         is_child: Whether another traced process started this one.
         exports: False if the file of ``--output`` is the only destination.
         resumed: The root span that the process had before it called ``exec``.
+        jobs: The module and the function of each ``--job``.
     """
 
     ui_url: str = ""
@@ -27,6 +28,7 @@ class RunSettings(NamedTuple):
     span_file: str = ""
     exports: bool = True
     resumed: Sequence[int] = ()
+    jobs: Sequence[Sequence[str]] = ()
 
     @classmethod
     def load(cls) -> "RunSettings | None":

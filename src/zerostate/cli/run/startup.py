@@ -24,10 +24,12 @@ from zerostate.telemetry.program import (
     unittest_spans,
 )
 from zerostate.telemetry.program.command_line import (
+    TEST_RUNNERS,
     Program,
     describe_program,
     service_name,
 )
+from zerostate.telemetry.program.event_handlers import trace_event_handlers
 from zerostate.telemetry.program.instrumentations import (
     activate_instrumentations,
     disabled_instrumentations,
@@ -40,6 +42,8 @@ from zerostate.telemetry.program.launched_package import (
 from zerostate.telemetry.program.other_signals import start_other_signals
 from zerostate.telemetry.program.revision import revision_attributes
 from zerostate.telemetry.program.root_span import RootSpan
+from zerostate.telemetry.program.untraced_work import UntracedWork
+from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.serving.web_servers import trace_web_servers
 from zerostate.telemetry.settings.destinations import SUBSTITUTES
 from zerostate.telemetry.settings.resource import PACKAGE, REPOSITORY
@@ -96,6 +100,7 @@ def start(isolation: AbstractContextManager[object]) -> None:
             tracer_provider=own_providers.global_provider(),
         )
         trace_job_queues(root.leave)
+        trace_event_handlers()
         processes.propagate_to_subprocesses(VARIABLE)
         threads.hide_threads()
         if run_file.VARIABLE in environ:
@@ -109,6 +114,52 @@ def start(isolation: AbstractContextManager[object]) -> None:
             own_providers.apply_config_file()
         except ConfigError as error:
             note(str(error))
+        _watch_for_untraced_work(program, settings, telemetry, root, exits)
+        _trace_job_functions(program, settings, root, exits)
+
+
+def _trace_job_functions(
+    program: Program, settings: RunSettings, root: RootSpan, exits: Exits
+) -> None:
+    if not settings.jobs:
+        return
+    from zerostate.telemetry.program import job_functions  # noqa: PLC0415  # only on use
+
+    names = [job_functions.JobName(*name) for name in settings.jobs]
+    jobs = job_functions.JobFunctions(names, note, root.release)
+    jobs.install(sys.argv[0], program.name if sys.argv[0] == "-m" else "")
+    pid = os.getpid()
+
+    def report_missing(_is_stopped: bool) -> None:
+        if not settings.is_child and os.getpid() == pid:
+            jobs.report_missing()
+
+    exits.reports.append(report_missing)
+
+
+def _watch_for_untraced_work(
+    program: Program,
+    settings: RunSettings,
+    telemetry: TelemetryHandle,
+    root: RootSpan,
+    exits: Exits,
+) -> None:
+    provider = telemetry.provider
+    is_one_job = settings.root_span or run_file.VARIABLE in os.environ
+    is_part = settings.is_child and root.is_parent
+    if is_one_job or is_part or program.service in TEST_RUNNERS:
+        return
+    if isinstance(provider, RecorderProvider):
+        watch = UntracedWork(
+            # The jobs of a script may all be in its children.
+            "" if settings.jobs else program.name,
+            root,
+            provider.open_spans,
+            lambda: telemetry.stats().sampled_out > 0,
+            note,
+        )
+        watch.start()
+        exits.reports.append(watch.finish)
 
 
 def _describe_package(program: Program) -> None:

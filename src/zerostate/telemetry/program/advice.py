@@ -45,6 +45,7 @@ SEPARATE: Final = {
     "kafka": "kafka-python",
     "openai": "genai-openai",
     "pymemcache": "pymemcache",
+    "remoulade": "remoulade",
     # These drivers have none that is tested. For the others, SQLAlchemy's would repeat their spans.
     **dict.fromkeys(
         ("aiomysql", "oracledb", "pg8000", "pymssql", "pyodbc"), "sqlalchemy"

@@ -23,7 +23,7 @@ SERVER_PACKAGES: Final = frozenset(
 )
 
 _SERVER_COMMANDS: Final = SERVER_PACKAGES.union(
-    {"dramatiq", "pyuwsgi", "uwsgi", "waitress-serve"}
+    {"dramatiq", "pyuwsgi", "remoulade", "uwsgi", "waitress-serve"}
 )
 
 _SERVER_SUBCOMMANDS: Final = {
@@ -34,13 +34,14 @@ _SERVER_SUBCOMMANDS: Final = {
     "flask": {"run"},
     "manage": {"runserver"},
     "rq": {"worker"},
+    "taskiq": {"worker", "scheduler"},
 }
+
+TEST_RUNNERS: Final = frozenset({"_pytest", "coverage", "pytest", "unittest"})
 
 RUNNERS: Final = frozenset(
     {
-        "_pytest",
-        "coverage",
-        "pytest",
+        *TEST_RUNNERS,
         "zerostate",
         *_SERVER_COMMANDS,
         *_SERVER_SUBCOMMANDS,

@@ -41,6 +41,7 @@ _WORKER_LOOPS: Final = (
     ("django_tasks_db.management.commands.db_worker", "Command", "handle"),
     ("dramatiq.worker", "Worker", "start"),
     ("huey.consumer", "Consumer", "start"),
+    ("remoulade.worker", "Worker", "start"),
     ("rq.cron", "CronScheduler", "start"),
     ("rq.worker", "Worker", "work"),
     ("rq.worker_pool", "WorkerPool", "start"),

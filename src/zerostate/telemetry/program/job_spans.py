@@ -9,6 +9,7 @@ from opentelemetry import context, propagate, trace
 from opentelemetry.trace import SpanKind, StatusCode
 
 from zerostate.telemetry.program.own_providers import global_provider
+from zerostate.telemetry.span_context_manager import SpanContextManager
 from zerostate.units import NS_PER_S
 
 SCOPE: Final = "zerostate.queues"
@@ -87,6 +88,24 @@ def killed(
     ):
         record_failure(error)
         yield
+
+
+def separate_trace(
+    scope: str,
+    name: str,
+    attributes: Mapping[str, str],
+    kind: SpanKind = SpanKind.INTERNAL,
+) -> SpanContextManager:
+    """Return the block of a span that starts a trace, and links to the current span."""
+    caller = trace.get_current_span().get_span_context()
+    return SpanContextManager(
+        global_provider().get_tracer(scope),
+        name,
+        kind=kind,
+        attributes=attributes,
+        context=trace.set_span_in_context(trace.INVALID_SPAN),
+        links=[trace.Link(caller)] if caller.is_valid else [],
+    )
 
 
 def record_wait(headers: Mapping[str, str], due_unix_s: float) -> None:

@@ -11,8 +11,11 @@ from typing import Any, Final, final
 
 from opentelemetry import context, trace
 from opentelemetry.trace import StatusCode, TracerProvider
+from opentelemetry.util.types import Attributes
 
 from zerostate._base.run_files import LONG_RUNNING
+from zerostate._base.run_files import VARIABLE as RUN_FILE_VARIABLE
+from zerostate.telemetry import provider as provider_hooks
 from zerostate.telemetry.environment import (
     CONTEXT_VARIABLES,
     child_environment,
@@ -20,6 +23,7 @@ from zerostate.telemetry.environment import (
 )
 from zerostate.telemetry.program.command_line import SERVER_PACKAGES
 from zerostate.telemetry.program.exit_code import observe_exit
+from zerostate.telemetry.program.stop_signals import before_stop_handlers
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
 from zerostate.telemetry.runtime import native
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
@@ -34,6 +38,10 @@ from zerostate.telemetry.serving.untraced import after_accept
 MAX_SCRIPT_SPANS: Final = 5_000
 SPAN_COUNT_INTERVAL_S: Final = 300
 """A script with more spans than a reader can follow, after minutes, is taken for a loop."""
+
+_HTTP_KEYS: Final = frozenset(
+    {"http.method", "http.request.method", "http.scheme", "url.scheme"}
+)
 
 
 @final
@@ -53,12 +61,31 @@ class RootSpan:
         self._context = context.Context()
         self._has_left = False
         self._on_serving: Callable[[], None] | None = None
+        self._has_served = self._is_stopped = False
 
     @property
     def trace_id(self) -> str:
         """The trace id in hex, or empty if the span is not sampled."""
         ids = self._span.get_span_context()
         return f"{ids.trace_id:032x}" if ids.trace_flags.sampled else ""
+
+    @property
+    def is_parent(self) -> bool:
+        """Whether the program's work becomes part of this process's open span."""
+        return bool(self.identity()) and not self._has_left
+
+    @property
+    def has_served(self) -> bool:
+        """Whether a library has traced a job, or a request that is not HTTP."""
+        return self._has_served
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the program has handled SIGINT or SIGTERM."""
+        return self._is_stopped
+
+    def is_span(self, span: object) -> bool:
+        return span is self._span
 
     def enter(
         self,
@@ -102,6 +129,28 @@ class RootSpan:
             self.leave()
         else:
             _detect_server(self.leave)
+            self._detect_worker()
+
+    def _detect_worker(self) -> None:
+        """Observe the signs of a program that serves without listening on a socket."""
+        before_server_span = provider_hooks.server_span_hook
+
+        def note_request(name: str, attributes: Attributes) -> Any:  # noqa: ANN401  # passed on
+            # A script may call a web application in its own process, as a test does.
+            if not self._has_left and _HTTP_KEYS.isdisjoint(attributes or ()):
+                self._has_served = True
+                if trace.get_current_span() is self._span:
+                    self.release()
+            return before_server_span and before_server_span(name, attributes)
+
+        # The traces of two recorded runs must have the same shape.
+        if RUN_FILE_VARIABLE not in os.environ:
+            provider_hooks.server_span_hook = note_request
+            provider_hooks.consumer_span_hook = functools.partial(
+                setattr, self, "_has_served", True
+            )
+        if _is_main_thread():
+            before_stop_handlers(functools.partial(setattr, self, "_is_stopped", True))
 
     def leave(self) -> None:
         """Let requests and jobs start their own traces, because the caller serves them."""
@@ -111,34 +160,35 @@ class RootSpan:
             # A background server, such as a mock: the script itself continues.
             if trace.get_current_span() is self._span:
                 set_context(context.Context())
-        elif get_context() is self._context and not self._has_left:
-            self._has_left = True
-            self._release()
+        elif get_context() is self._context:
+            self.release()
             if self.identity():
                 self._span.end()
 
     def limit_spans(self, count_spans: Callable[[], int]) -> None:
-        """Keep an endless loop from growing one trace. The span still records the exit."""
+        """Keep an endless loop from growing one trace."""
 
         def watch() -> None:
             timer = native.Event()
             timer.wait(SPAN_COUNT_INTERVAL_S)
             while count_spans() <= MAX_SCRIPT_SPANS and not self._has_left:
                 timer.wait(SPAN_COUNT_INTERVAL_S)
-            if not self._has_left:
-                self._release()
+            self.release()
 
         if self._on_serving is not None and self.identity():
             native.Thread(watch)
 
-    def _release(self) -> None:
+    def release(self) -> None:
+        """Let further spans start their own traces. The span still records the exit."""
+        if self._has_left or self._on_serving is None:
+            return
+        self._has_left = True
         self.detach()
         for variable in CONTEXT_VARIABLES.values():
             os.environ.pop(variable, None)
         if self.identity():
             self._span.set_attribute(LONG_RUNNING, True)
-        if self._on_serving is not None:
-            self._on_serving()
+        self._on_serving()
 
     def detach(self) -> bool:
         """Stop being the parent of the program's spans; return whether the span was."""
@@ -177,6 +227,9 @@ class RootSpan:
         elif code := self._exit_code if code is None else code:
             span.set_attributes({"process.exit.code": code, "error.type": "SystemExit"})
             span.set_status(StatusCode.ERROR, f"exit code {code}")
+        elif self._is_stopped:
+            # It would have continued, so it is a process and not a job that has succeeded.
+            span.set_attribute(LONG_RUNNING, True)
         span.end()
 
 

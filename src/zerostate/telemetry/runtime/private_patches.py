@@ -248,6 +248,11 @@ PATCHES: Final = {
         ),
         "clients of gRPC are not traced",
     ),
+    f"{_CONTRIB}.redis": Patch(
+        _contrib("-redis"),
+        ("_set_connection_attributes",),
+        "commands of Redis Cluster have no address",
+    ),
     f"{_CONTRIB}.utils": Patch(
         _contrib(),
         ("_start_internal_or_server_span",),
@@ -271,10 +276,23 @@ PATCHES: Final = {
         loss="the root span of a module lacks its uncaught exception",
         frames=(Frame(Role.CALLER, ("_run_module_as_main",)),),
     ),
+    "socketio": Patch(
+        VersionRange("python-socketio", "5", "6"),
+        (
+            *("AsyncServer._trigger_event", "Server._trigger_event"),
+            "Server.reserved_events",
+        ),
+        "the handlers of events are not traced",
+    ),
     "starlette._exception_handler": Patch(
         VersionRange("starlette", "0.28", "2"),
         ("_lookup_exception_handler",),
         "handled exceptions may be missing",
+    ),
+    "streamlit.runtime.scriptrunner.script_runner": Patch(
+        VersionRange("streamlit", "1.37", "2"),
+        ("exec_func_with_error_handling",),
+        "the runs of Streamlit's pages are not traced",
     ),
     "structlog._base": Patch(
         # Its major version is the year, which says nothing about compatibility.

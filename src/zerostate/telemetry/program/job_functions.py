@@ -1,0 +1,296 @@
+"""The functions that ``zerostate run --job`` names, each of whose calls is a trace."""
+
+# ruff: noqa: ANN401  # the arguments are passed on
+
+import functools
+import gc
+import inspect
+import os
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from importlib.machinery import PathFinder, SourceFileLoader, SourcelessFileLoader
+from pathlib import PurePath
+from types import CodeType, FrameType, FunctionType
+from typing import Any, Final, NamedTuple, final
+
+from zerostate.telemetry.profiling.stacks import is_application_file
+from zerostate.telemetry.program.job_code import wrapped_code
+from zerostate.telemetry.program.job_spans import separate_trace
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.runtime.import_hooks import when_imported
+from zerostate.telemetry.span_context_manager import SpanContextManager
+from zerostate.telemetry.traced_generators import wrap_async_generator, wrap_generator
+
+SCOPE: Final = "zerostate.jobs"
+
+MAX_SUGGESTIONS: Final = 8
+"""Functions of a module that a message lists."""
+
+
+class JobName(NamedTuple):
+    module: str
+    function: str
+
+    def is_in(self, module: str, file: str) -> bool:
+        """Return whether `module` is meant, which a program may load under any name."""
+        if module == self.module:
+            return True
+        parts = tuple(self.module.split("."))
+        is_suffix = PurePath(file.removesuffix(".py")).parts[-len(parts) :] == parts
+        return is_suffix and is_application_file(file)
+
+
+@final
+class JobFunctions:
+    """The replacement of the named functions, when their modules are loaded.
+
+    Args:
+        on_call: Called before each job.
+    """
+
+    def __init__(
+        self,
+        names: Sequence[JobName],
+        note: Callable[[str], None],
+        on_call: Callable[[], None],
+    ) -> None:
+        self._names, self._note, self._on_call = names, note, on_call
+        self._unseen = set(names)
+        self._main_modules: set[str] = set()
+
+    def install(self, script: str, main_module: str) -> None:
+        """Observe the program, which is `script` or else `main_module`, and its imports."""
+        self._main_modules = {main_module, f"{main_module}.__main__"}
+        for name in self._names:
+            if name.module in sys.modules and name.module != "__main__":
+                self._reject(name, f"{name.module} is loaded before the program starts")
+        for loader in (SourceFileLoader, SourcelessFileLoader):
+            self._observe_loader(loader)
+        when_imported("runpy", self._observe_runpy)
+        if not main_module:
+            self._observe_script(script)
+
+    def report_missing(self) -> None:
+        """Report each name whose module does not exist. Another process may load the rest."""
+        for name in sorted(self._unseen):
+            if not _has_source(name.module):
+                self._reject(name, f"no Python module {name.module} has been imported")
+
+    def _reject(self, name: JobName, reason: str) -> None:
+        self._unseen.discard(name)
+        self._note(f"--job {name.module}:{name.function} is ignored: {reason}")
+
+    def _observe_loader(self, loader: Any) -> None:
+        # An import hook would miss ``-m``, and files that a program loads by their path.
+        get_code = loader.get_code
+
+        @functools.wraps(get_code)
+        def get_job_code(self_: object, fullname: str) -> CodeType | None:
+            with HIDDEN_FRAME:
+                code: CodeType | None = get_code(self_, fullname)
+            if code is None:
+                return None
+            return self._replacements(fullname, code).get(code, code)
+
+        loader.get_code = get_job_code
+
+    def _observe_runpy(self, runpy: Any) -> None:
+        """Cover the script in the children that `multiprocessing` spawns."""
+        run_path = runpy.run_path
+
+        @functools.wraps(run_path)
+        def run_job_path(path_name: Any, *args: Any, **kwargs: Any) -> Any:
+            is_path = isinstance(path_name, str | PurePath)
+            script = self._observe_script(str(path_name)) if is_path else None
+            try:
+                with HIDDEN_FRAME:
+                    return run_path(path_name, *args, **kwargs)
+            finally:
+                if script is not None:
+                    script.stop()
+
+        runpy.run_path = run_job_path
+
+    def _observe_script(self, path: str) -> "_Script | None":
+        file = os.path.abspath(path)  # noqa: PTH100  # as the interpreter does
+        names = [name for name in self._names if name.is_in("__main__", file)]
+        if not names or not os.path.isfile(file):  # noqa: PTH113  # never raises
+            return None
+        if sys.gettrace() is not None:
+            for name in names:
+                self._reject(
+                    name, "a debugger or a coverage tool is tracing the script"
+                )
+            return None
+        return _Script(functools.partial(self._replacements, "__main__"))
+
+    def _replacements(self, module: str, code: CodeType) -> dict[CodeType, CodeType]:
+        """Return the new code of each job in a module, and of all that encloses one."""
+        file = code.co_filename
+        if module == "__main__":
+            file = os.path.abspath(file)  # noqa: PTH100  # as the interpreter does
+        jobs: dict[CodeType, CodeType] = {}
+        for name in self._names:
+            is_main = name.module == "__main__" and module in self._main_modules
+            if is_main or name.is_in(module, file):
+                found = _find(name.function, code)
+                if not found and name in self._unseen:
+                    self._reject(name, _absence(name, code))
+                self._unseen.discard(name)
+                jobs |= dict.fromkeys(found, code)
+        replacements: dict[CodeType, CodeType] = {}
+        if jobs:
+            prefix = PurePath(file).stem if module == "__main__" else module
+            self._replace(code, set(jobs), prefix, replacements)
+        return replacements
+
+    def _replace(
+        self,
+        code: CodeType,
+        jobs: set[CodeType],
+        module: str,
+        replacements: dict[CodeType, CodeType],
+    ) -> CodeType:
+        constants = [
+            self._replace(each, jobs, module, replacements)
+            if isinstance(each, CodeType)
+            else each
+            for each in code.co_consts
+        ]
+        new = code
+        if any(a is not b for a, b in zip(constants, code.co_consts, strict=True)):
+            new = code.replace(co_consts=tuple(constants))
+        if code in jobs:
+            name = f"{module}.{_plain_name(code)}"
+            try:
+                new = wrapped_code(new, functools.partial(self._traced, name))
+            except (SyntaxError, ValueError) as error:
+                self._note(f"{name} is not traced as a job: {error}")
+        if new is not code:
+            replacements[code] = new
+        return new
+
+    def _traced(self, name: str, function: Callable[..., Any]) -> Callable[..., Any]:
+        def block() -> SpanContextManager:
+            self._on_call()
+            return separate_trace(SCOPE, name, {"code.function.name": name})
+
+        def call(*args: Any, **kwargs: Any) -> Any:
+            with HIDDEN_FRAME, block():
+                return function(*args, **kwargs)
+
+        async def call_async(*args: Any, **kwargs: Any) -> Any:
+            with HIDDEN_FRAME, block():
+                return await function(*args, **kwargs)
+
+        if inspect.isgeneratorfunction(function):
+            return wrap_generator(function, block)
+        if inspect.isasyncgenfunction(function):
+            return wrap_async_generator(function, block)
+        return call_async if inspect.iscoroutinefunction(function) else call
+
+
+@final
+class _Script:
+    """A trace function that replaces the functions of a script as it defines them.
+
+    The interpreter compiles a script without a loader. Tracing slows a program down, so it
+    stops after the last definition that matters.
+    """
+
+    def __init__(self, replace: Callable[[CodeType], dict[CodeType, CodeType]]) -> None:
+        self._replace = replace
+        self._pending: dict[CodeType, dict[CodeType, CodeType]] = {}
+        """The replacements within each top-level definition."""
+        self._trace = self._await_script
+        sys.settrace(self._trace)
+
+    def stop(self) -> None:
+        if sys.gettrace() is self._trace:
+            sys.settrace(None)
+
+    def _await_script(self, frame: FrameType, _event: str, _argument: object) -> Any:
+        if frame.f_code.co_name != "<module>" or self._pending:
+            return None
+        # A script has no spec, unlike the modules that start-up still imports.
+        if frame.f_globals.get("__spec__") or "__file__" not in frame.f_globals:
+            return None
+        replacements = self._replace(frame.f_code)
+        for top in _children(frame.f_code):
+            if top in replacements:
+                within = (top, *_descendants(top))
+                self._pending[top] = {
+                    old: replacements[old] for old in within if old in replacements
+                }
+        if not self._pending:
+            self.stop()
+            return None
+        return self._follow_script
+
+    def _follow_script(self, frame: FrameType, event: str, _argument: object) -> Any:
+        for top in list(self._pending):
+            last_line = max(line or 0 for *_, line in top.co_lines())
+            if event == "return" or frame.f_lineno > last_line:
+                for old, new in self._pending.pop(top).items():
+                    _replace_code(old, new)
+        if self._pending:
+            return self._follow_script
+        frame.f_trace = None
+        self.stop()
+        return None
+
+
+def _replace_code(old: CodeType, new: CodeType) -> None:
+    # Its name in the module may refer to what a decorator has returned.
+    for function in gc.get_referrers(old):
+        if type(function) is FunctionType and function.__code__ is old:
+            function.__code__ = new
+
+
+def _plain_name(code: CodeType) -> str:
+    return code.co_qualname.replace("<locals>.", "")
+
+
+def _is_named_function(code: CodeType) -> bool:
+    """Return False for a module, a class, a lambda or a comprehension."""
+    return bool(code.co_flags & inspect.CO_OPTIMIZED) and code.co_name.isidentifier()
+
+
+def _children(code: CodeType) -> list[CodeType]:
+    return [each for each in code.co_consts if isinstance(each, CodeType)]
+
+
+def _descendants(code: CodeType) -> Iterator[CodeType]:
+    for child in _children(code):
+        yield child
+        yield from _descendants(child)
+
+
+def _find(function: str, module: CodeType) -> list[CodeType]:
+    """Return the functions with this qualified name, or else with this last part of it."""
+    codes = list(filter(_is_named_function, _descendants(module)))
+    exact = [code for code in codes if _plain_name(code) == function]
+    return exact or [
+        code for code in codes if _plain_name(code).endswith(f".{function}")
+    ]
+
+
+def _absence(name: JobName, module: CodeType) -> str:
+    reason = f"{name.module} does not define a function {name.function}"
+    if name.function.partition(".")[0] in module.co_names:
+        return f"{reason}; name a function or method, and the module that defines it"
+    names = list(map(_plain_name, filter(_is_named_function, _descendants(module))))
+    listed = ", ".join(names[:MAX_SUGGESTIONS])
+    more = " and others" if len(names) > MAX_SUGGESTIONS else ""
+    return f"{reason}; it defines {listed}{more}" if names else reason
+
+
+def _has_source(module: str) -> bool:
+    path: Sequence[str] = [*sys.path, ""]
+    spec = None
+    for part in module.split("."):
+        spec = PathFinder.find_spec(part, path)
+        if spec is None:
+            return False
+        path = list(spec.submodule_search_locations or ())
+    return spec is not None and str(spec.origin).endswith(".py")

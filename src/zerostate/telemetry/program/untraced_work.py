@@ -1,0 +1,138 @@
+"""The message about a program that keeps working outside any request or job."""
+
+import mmap
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from random import Random
+from time import monotonic, thread_time
+from typing import Final, final
+
+from zerostate.telemetry.profiling.activities import untraced_stacks
+from zerostate.telemetry.profiling.repeated_calls import RepeatedCalls
+from zerostate.telemetry.program.root_span import RootSpan
+from zerostate.telemetry.recorder.open_spans import OpenSpans
+from zerostate.telemetry.runtime import native
+
+LONG_RUN_S: Final = 30.0
+"""Age from which a process is reported while it runs."""
+
+MIN_RUN_S: Final = 5.0
+"""Age from which a script is reported when a signal stops it."""
+
+WINDOW_S: Final = 120.0
+"""Time for which samples are added up, so that rare, short calls never amount to work."""
+
+INTERVAL_S: Final = 0.25
+CPU_BUDGET_RATIO: Final = 0.001
+"""Share of one core that the samples may use; their interval grows to meet it."""
+
+MAX_SUGGESTIONS: Final = 3
+
+_STOP_TIMEOUT_S: Final = 1.0
+
+
+@final
+class UntracedWork:
+    """A thread that looks for such work, and reports it once.
+
+    A script is reported because its root span is still the parent of all that it does. Any
+    other process is reported only if stack samples show repeated calls outside all spans.
+
+    Args:
+        program: The name of a script that may be reported without samples, or nothing.
+        is_sampled_out: Whether some spans have not been recorded. A sample cannot tell
+            their work from untraced work.
+    """
+
+    def __init__(
+        self,
+        program: str,
+        root: RootSpan,
+        open_spans: OpenSpans,
+        is_sampled_out: Callable[[], bool],
+        note: Callable[[str], None],
+    ) -> None:
+        self._program, self._root, self._open_spans = program, root, open_spans
+        self._is_sampled_out, self._note = is_sampled_out, note
+        # Shared with forked workers, which would all print the same message.
+        self._is_reported = mmap.mmap(-1, 1)
+        self._pid = 0
+        self._started_s = 0.0
+        self._calls = RepeatedCalls()
+        self._stop = native.Event()
+        self._thread: native.Thread | None = None
+
+    def start(self) -> None:
+        """Watch this process, and each forked child from its first span."""
+        previous = self._open_spans.on_first_span
+
+        def on_first_span() -> None:
+            if previous is not None:
+                previous()
+            self._start_thread()
+
+        self._open_spans.on_first_span = on_first_span
+        self._start_thread()
+
+    def finish(self, is_stopped: bool) -> None:  # noqa: FBT001  # a callback
+        """Stop watching at exit; `is_stopped` is whether a signal has asked for it."""
+        if self._pid != os.getpid():
+            return
+        self._stop.set()
+        if self._thread is not None:
+            self._thread.join(_STOP_TIMEOUT_S)
+        is_long = is_stopped and monotonic() - self._started_s >= MIN_RUN_S
+        if is_long or not self._root.is_parent:
+            self._report()
+
+    def _start_thread(self) -> None:
+        if self._pid == os.getpid():
+            return
+        self._pid, self._started_s = os.getpid(), monotonic()
+        self._calls, self._stop, self._thread = RepeatedCalls(), native.Event(), None
+        with suppress(RuntimeError):  # the thread limit, or the interpreter's shutdown
+            self._thread = native.Thread(self._watch)
+
+    def _watch(self) -> None:
+        jitter = Random()  # noqa: S311  # not a secret
+        interval_s, window_end_s = INTERVAL_S, monotonic() + WINDOW_S
+        # A fixed interval could follow the rhythm of the program.
+        while not self._stop.wait(interval_s * jitter.uniform(0.5, 1.5)):
+            if self._is_reported[0]:
+                return
+            if monotonic() > window_end_s:
+                self._calls, window_end_s = RepeatedCalls(), monotonic() + WINDOW_S
+            before_s = thread_time()
+            self._sample()
+            if monotonic() - self._started_s >= LONG_RUN_S:
+                self._report()
+            cost_s = thread_time() - before_s
+            interval_s = min(LONG_RUN_S, max(INTERVAL_S, cost_s / CPU_BUDGET_RATIO))
+
+    def _sample(self) -> None:
+        # Without the stack sampler, or with greenlets, the spans of threads are unknown.
+        if self._open_spans.current_owner is None or native.green_library():
+            return
+        owners = self._open_spans.owners.copy()
+        traced = {span for span in owners if not self._root.is_span(span)}
+        # The program's threads may change what is being read.
+        with suppress(Exception):
+            self._calls.add(untraced_stacks(owners.values(), traced), INTERVAL_S)
+
+    def _report(self) -> None:
+        if self._root.has_served:
+            self._root.release()
+        functions = self._calls.functions()
+        if functions and self._is_sampled_out():
+            functions = []
+        is_one_trace = bool(self._program) and self._root.is_parent
+        if self._is_reported[0] or not (functions or is_one_trace):
+            return
+        self._is_reported[0] = 1
+        examples = " or ".join(f"--job {name}" for name in functions[:MAX_SUGGESTIONS])
+        self._note(
+            f"{self._program if is_one_trace else 'the program'} keeps working outside any"
+            " request or job; to give each call of a function its own trace, add"
+            f" {examples or '--job MODULE:FUNCTION'}"
+        )
