@@ -11,7 +11,7 @@ from zerostate.telemetry.runtime.private_patches import PATCHES, STANDARD_LIBRAR
 pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 # The launcher supplies OpenTelemetry, so these environments pin only the libraries.
-INSTRUMENTED = {"asyncpg": "drivers", "grpc": "advised"}
+INSTRUMENTED = {"asyncpg": "drivers", "grpc": "advised", "redis": "workers"}
 PREFERRED = ("frameworks", "workers", "drivers", "advised", "earlier", "servers")
 
 SLOW_JOB = """

@@ -27,6 +27,7 @@ from zerostate.telemetry.program.client_spans import (
     YieldingProvider,
     yield_to_trace_configs,
 )
+from zerostate.telemetry.program.redis_cluster import describe_clusters
 from zerostate.telemetry.program.request_guards import guard_requests
 from zerostate.telemetry.runtime import real_time
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
@@ -213,6 +214,8 @@ class _Activator:
                 _yield_to_program(instrumentor, entry.module)
                 if entry.name in _DRIVERS:
                     self._adapt_driver(entry, instrumentor)
+                elif entry.name == "redis":
+                    describe_clusters(import_module(entry.module))
         except Exception as error:  # noqa: BLE001  # third-party code; the program must still run
             if not _lacks_library(entry, error):
                 reason = f"{type(error).__name__}: {error}"
