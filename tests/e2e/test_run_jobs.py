@@ -6,6 +6,9 @@ import re
 import pytest
 
 from e2e.test_run_transparency import run
+from interop.run.environments import received_spans
+from interop.run.test_bundled import received_logs
+from kit.export.receiver import Receiver
 from kit.systems import needs_signals
 
 pytestmark = pytest.mark.e2e
@@ -244,3 +247,36 @@ main()
     assert re.findall("outside any request or job; .*, add (.*)", done.stderr) == [
         "--job job:refresh"
     ]
+
+
+def test_exception_that_a_worker_logs_after_its_job_belongs_to_that_job(tmp_path):
+    source = """
+import asyncio, gc, logging, weakref
+class Order: pass
+orders = weakref.WeakSet()
+def charge():
+    orders.add(order := Order())
+    raise KeyError("card")
+async def handle():
+    charge()
+async def main():
+    try:
+        await asyncio.create_task(handle())
+    except KeyError:
+        logging.exception("in the job")
+    try:
+        charge()
+    except KeyError:
+        logging.exception("outside")
+asyncio.run(main())
+gc.collect()
+assert not orders
+"""
+    with Receiver() as receiver:
+        endpoint = f"--endpoint=http://127.0.0.1:{receiver.port}"
+        done = run(tmp_path, {"job.py": source}, endpoint, "--job=job:handle", "job.py")
+
+    assert done.returncode == 0, done.stderr
+    [job] = [span for _, span in received_spans(receiver) if span.name == "job.handle"]
+    assert [record.span_id for record in received_logs(receiver)] == [job.span_id, b""]
+    assert "job_functions" not in str(job)

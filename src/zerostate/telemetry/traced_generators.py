@@ -3,18 +3,18 @@
 import functools
 import sys
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from contextlib import AbstractContextManager
 from contextvars import copy_context
 from types import TracebackType
 from typing import Any, final
 
 from zerostate.telemetry.bound_ids import bind_new, bound_ids, unbind
 from zerostate.telemetry.runtime.runtime_context import get_context, set_context
-from zerostate.telemetry.span_context_manager import SpanContextManager
 
 
 def wrap_generator(
     function: Callable[..., Generator[Any, Any, Any]],
-    new_block: Callable[[], SpanContextManager],
+    new_block: Callable[[], AbstractContextManager[object]],
 ) -> Callable[..., Generator[Any, Any, Any]]:
     @functools.wraps(function)
     def generate(*args: object, **kwargs: object) -> Generator[Any, Any, Any]:
@@ -40,7 +40,7 @@ def wrap_generator(
 
 def wrap_async_generator(
     function: Callable[..., AsyncGenerator[Any, Any]],
-    new_block: Callable[[], SpanContextManager],
+    new_block: Callable[[], AbstractContextManager[object]],
 ) -> Callable[..., AsyncGenerator[Any, Any]]:
     @functools.wraps(function)
     async def generate(*args: object, **kwargs: object) -> AsyncGenerator[Any, Any]:
@@ -90,7 +90,9 @@ class _Step:
             so that spans in the ``with`` body are its children.
     """
 
-    def __init__(self, block: SpanContextManager, *, is_context_manager: bool) -> None:
+    def __init__(
+        self, block: AbstractContextManager[object], *, is_context_manager: bool
+    ) -> None:
         self._block = block
         self._is_context_manager = is_context_manager
         self._block_variables = copy_context()

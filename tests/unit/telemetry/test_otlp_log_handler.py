@@ -186,12 +186,19 @@ def test_logs_target_is_derived_from_traces_endpoint():
 def test_record_outside_a_span_gets_the_span_that_its_exception_has_left(logger):
     target = FakeTarget()
     logger.addHandler(sender := _sender(target))
-    escaped, request = KeyError("sku"), SpanContext(1, 2, is_remote=False)
+    request = SpanContext(1, 2, is_remote=False)
+
+    def raised():
+        try:
+            raise KeyError("sku")  # for its traceback
+        except KeyError as error:
+            return error
 
     def serve():
-        note_escaped(escaped, request)
+        note_escaped(escaped := raised(), request)
         logger.error("same", exc_info=escaped)
-        logger.error("other", exc_info=KeyError("sku"))
+        logger.error("other", exc_info=raised())
+        logger.error("unraised", exc_info=KeyError("sku"))
 
     contextvars.Context().run(serve)
 
@@ -202,4 +209,4 @@ def test_record_outside_a_span_gets_the_span_that_its_exception_has_left(logger)
         for block in ExportLogsServiceRequest.FromString(body).resource_logs
         for record in block.scope_logs[0].log_records
     ]
-    assert span_ids == [2, 0]
+    assert span_ids == [2, 0, 0]

@@ -1,31 +1,53 @@
-"""The span of an exception that a server logs after the request's span has ended.
+"""The span of an exception that a server or worker logs after that span has ended.
 
-Without it, the record would count as a second error, apart from the request.
+Without it, the record would count as a second error, apart from the request or job.
 """
 
 import logging
-from contextvars import ContextVar
-from typing import Final
+from types import FrameType
+from typing import final
 
 from opentelemetry.trace import SpanContext, get_current_span
 
-_ESCAPED: Final = ContextVar[tuple[BaseException, SpanContext] | None](
-    "zerostate.escaped_error", default=None
-)
+
+@final
+class _Escape:
+    """The note on an exception, stored as the trace function of the frame that raised it.
+
+    That frame has ended, and lasts as long as the exception. An attribute of the exception
+    would be pickled with it, and a reference would keep the program's variables alive.
+    """
+
+    __slots__ = ("error_id", "span")
+
+    def __init__(self, error: BaseException, span: SpanContext) -> None:
+        self.error_id, self.span = id(error), span
+
+    def __call__(self, *_event: object) -> None:
+        """Trace nothing."""
 
 
 def note_escaped(error: BaseException, span: SpanContext) -> None:
-    """Remember that `error` has left `span`.
-
-    Call this only in a request's own task, whose context keeps `error` alive.
-    """
-    _ESCAPED.set((error, span))
+    """Remember that `error` has left `span`."""
+    if frame := _raising_frame(error):
+        frame.f_trace = _Escape(error, span)
 
 
 def span_of(record: logging.LogRecord) -> SpanContext:
     """Return the current span or else the one that the record's exception has left."""
-    current, escaped = get_current_span().get_span_context(), _ESCAPED.get()
-    if current.is_valid or escaped is None or not isinstance(record.exc_info, tuple):
+    current = get_current_span().get_span_context()
+    if current.is_valid or not isinstance(record.exc_info, tuple):
         return current
-    error, span = escaped
-    return span if any(part is error for part in record.exc_info) else current
+    for error in record.exc_info:
+        if isinstance(error, BaseException) and (frame := _raising_frame(error)):
+            escape = frame.f_trace
+            if type(escape) is _Escape and escape.error_id == id(error):
+                return escape.span
+    return current
+
+
+def _raising_frame(error: BaseException) -> FrameType | None:
+    traceback = error.__traceback__
+    while traceback is not None and traceback.tb_next is not None:
+        traceback = traceback.tb_next
+    return None if traceback is None else traceback.tb_frame

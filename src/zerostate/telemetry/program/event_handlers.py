@@ -18,8 +18,8 @@ from typing import Any, Final, final
 from opentelemetry.trace import SpanKind
 
 from zerostate.telemetry.program.instrumentations import disabled_instrumentations
-from zerostate.telemetry.program.job_spans import record_failure, separate_trace
-from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
+from zerostate.telemetry.program.job_spans import SeparateTrace, record_failure
+from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, hide_frame
 from zerostate.telemetry.runtime.import_hooks import when_imported
 from zerostate.telemetry.runtime.private_patches import patch_when_imported
 
@@ -47,12 +47,12 @@ def _adapt_socketio(socketio: Any) -> None:
 
     @functools.wraps(trigger)
     def handle(server: Any, event: Any, namespace: Any, *args: Any) -> Any:
-        with HIDDEN_FRAME, _Event(server, event, namespace):
+        with _Event(server, event, namespace), HIDDEN_FRAME:
             return trigger(server, event, namespace, *args)
 
     @functools.wraps(trigger_async)
     async def handle_async(server: Any, event: Any, namespace: Any, *args: Any) -> Any:
-        with HIDDEN_FRAME, _Event(server, event, namespace):
+        with _Event(server, event, namespace), HIDDEN_FRAME:
             return await trigger_async(server, event, namespace, *args)
 
     socketio.Server._trigger_event = handle
@@ -68,7 +68,7 @@ class _Event:
         self._block = None
         with suppress(AttributeError, TypeError):  # a client may send any JSON value
             if name := _handler_name(server, event, namespace):
-                self._block = separate_trace(SCOPE, name, {}, SpanKind.SERVER)
+                self._block = SeparateTrace(SCOPE, name, {}, SpanKind.SERVER)
 
     def __enter__(self) -> None:
         if self._block is not None:
@@ -114,7 +114,7 @@ def _event_name(event: str, namespace: str) -> str:
 
 def _is_within_socketio(frames: TracebackType | None) -> bool:
     return all(
-        str(frame.f_globals.get("__name__")).startswith((__name__, "socketio."))
+        str(frame.f_globals.get("__name__")).startswith("socketio.")
         for frame, _ in traceback.walk_tb(frames)
     )
 
@@ -154,15 +154,15 @@ def _adapt_streamlit(script_runner: Any) -> None:
     @functools.wraps(execute)
     def execute_traced(func: Callable[[], object], ctx: Any) -> object:
         def run_page() -> object:
-            with HIDDEN_FRAME:
-                try:
-                    return func()
-                except Exception as error:
-                    if not isinstance(error, handled):
-                        record_failure(error)
-                    raise
+            try:
+                return func()
+            except BaseException as error:
+                hide_frame(error)
+                if isinstance(error, Exception) and not isinstance(error, handled):
+                    record_failure(error)
+                raise
 
-        with separate_trace(SCOPE, "run page", {}, SpanKind.SERVER) as span:
+        with SeparateTrace(SCOPE, "run page", {}, SpanKind.SERVER) as span:
             result = execute(run_page, ctx)
             # Only the script tells which page it is, if it uses `st.navigation`.
             with suppress(AttributeError, KeyError, TypeError):

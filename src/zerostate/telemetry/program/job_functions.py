@@ -15,10 +15,9 @@ from typing import Any, Final, NamedTuple, final
 
 from zerostate.telemetry.profiling.stacks import is_application_file
 from zerostate.telemetry.program.job_code import wrapped_code
-from zerostate.telemetry.program.job_spans import separate_trace
+from zerostate.telemetry.program.job_spans import SeparateTrace
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
-from zerostate.telemetry.span_context_manager import SpanContextManager
 from zerostate.telemetry.traced_generators import wrap_async_generator, wrap_generator
 
 SCOPE: Final = "zerostate.jobs"
@@ -171,16 +170,16 @@ class JobFunctions:
         return new
 
     def _traced(self, name: str, function: Callable[..., Any]) -> Callable[..., Any]:
-        def block() -> SpanContextManager:
+        def block() -> SeparateTrace:
             self._on_call()
-            return separate_trace(SCOPE, name, {"code.function.name": name})
+            return SeparateTrace(SCOPE, name, {"code.function.name": name})
 
         def call(*args: Any, **kwargs: Any) -> Any:
-            with HIDDEN_FRAME, block():
+            with block(), HIDDEN_FRAME:
                 return function(*args, **kwargs)
 
         async def call_async(*args: Any, **kwargs: Any) -> Any:
-            with HIDDEN_FRAME, block():
+            with block(), HIDDEN_FRAME:
                 return await function(*args, **kwargs)
 
         if inspect.isgeneratorfunction(function):

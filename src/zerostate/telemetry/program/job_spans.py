@@ -3,11 +3,14 @@
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
-from typing import Final, NamedTuple
+from types import TracebackType
+from typing import Final, NamedTuple, final
 
 from opentelemetry import context, propagate, trace
 from opentelemetry.trace import SpanKind, StatusCode
+from typing_extensions import override
 
+from zerostate.telemetry.log_export.escaped_errors import note_escaped
 from zerostate.telemetry.program.own_providers import global_provider
 from zerostate.telemetry.span_context_manager import SpanContextManager
 from zerostate.units import NS_PER_S
@@ -90,22 +93,46 @@ def killed(
         yield
 
 
-def separate_trace(
-    scope: str,
-    name: str,
-    attributes: Mapping[str, str],
-    kind: SpanKind = SpanKind.INTERNAL,
-) -> SpanContextManager:
-    """Return the block of a span that starts a trace, and links to the current span."""
-    caller = trace.get_current_span().get_span_context()
-    return SpanContextManager(
-        global_provider().get_tracer(scope),
-        name,
-        kind=kind,
-        attributes=attributes,
-        context=trace.set_span_in_context(trace.INVALID_SPAN),
-        links=[trace.Link(caller)] if caller.is_valid else [],
-    )
+@final
+class SeparateTrace(AbstractContextManager[trace.Span]):
+    """The block of a span that starts a trace, and links to the current span."""
+
+    def __init__(
+        self,
+        scope: str,
+        name: str,
+        attributes: Mapping[str, str],
+        kind: SpanKind = SpanKind.INTERNAL,
+    ) -> None:
+        caller = trace.get_current_span().get_span_context()
+        self._block = SpanContextManager(
+            global_provider().get_tracer(scope),
+            name,
+            kind=kind,
+            attributes=attributes,
+            context=trace.set_span_in_context(trace.INVALID_SPAN),
+            links=[trace.Link(caller)] if caller.is_valid else [],
+        )
+
+    @override
+    def __enter__(self) -> trace.Span:
+        self._span = self._block.__enter__()
+        return self._span
+
+    @override
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        if isinstance(error, Exception):
+            note_escaped(error, self._span.get_span_context())
+        self._block.__exit__(kind, error, traceback)
+
+    def discard(self) -> None:
+        """Leave the block without exporting its span."""
+        self._block.discard()
 
 
 def record_wait(headers: Mapping[str, str], due_unix_s: float) -> None:
