@@ -223,6 +223,23 @@ for _ in range(2):
     assert done.stderr.count("\nTrace ") == (3 if kind == "SERVER" else 1)
 
 
+@needs_signals
+@pytest.mark.parametrize(
+    "setup",
+    [
+        "import opentelemetry.sdk.trace as sdk; sdk.TracerProvider()",
+        "import zerostate; zerostate.init_tracer(zerostate.TelemetryConfig())",
+    ],
+    ids=["sdk", "library"],
+)
+def test_program_with_its_own_provider_is_not_reported(setup, tmp_path):
+    source = f"{NO_WAIT}import signal\n{setup}{STOPPED['handler']}"
+    done = run(tmp_path, {"job.py": source})
+
+    assert done.returncode == 0, done.stderr
+    assert MESSAGE not in done.stderr
+
+
 def test_running_server_reports_its_repeated_function_once(tmp_path):
     source = """
 import os, threading

@@ -43,6 +43,7 @@ from zerostate.telemetry.program.other_signals import start_other_signals
 from zerostate.telemetry.program.revision import revision_attributes
 from zerostate.telemetry.program.root_span import RootSpan
 from zerostate.telemetry.program.untraced_work import UntracedWork
+from zerostate.telemetry.provider import install_listeners
 from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.serving.web_servers import trace_web_servers
 from zerostate.telemetry.settings.destinations import SUBSTITUTES
@@ -131,7 +132,9 @@ def _trace_job_functions(
     pid = os.getpid()
 
     def report_missing(_is_stopped: bool) -> None:
-        if not settings.is_child and os.getpid() == pid:
+        # A child, such as a server's worker, may have imported the module.
+        has_had_children = os.times().children_user > 0
+        if not settings.is_child and os.getpid() == pid and not has_had_children:
             jobs.report_missing()
 
     exits.reports.append(report_missing)
@@ -147,7 +150,8 @@ def _watch_for_untraced_work(
     provider = telemetry.provider
     is_one_job = settings.root_span or run_file.VARIABLE in os.environ
     is_part = settings.is_child and root.is_parent
-    if is_one_job or is_part or program.service in TEST_RUNNERS:
+    is_prompt = program.name == "python"
+    if is_one_job or is_part or is_prompt or program.service in TEST_RUNNERS:
         return
     if isinstance(provider, RecorderProvider):
         watch = UntracedWork(
@@ -160,6 +164,8 @@ def _watch_for_untraced_work(
         )
         watch.start()
         exits.reports.append(watch.finish)
+        own_providers.when_spans_are_observed(watch.cancel)
+        install_listeners.append(watch.cancel)
 
 
 def _describe_package(program: Program) -> None:

@@ -70,7 +70,7 @@ class JobFunctions:
             self._observe_script(script)
 
     def report_missing(self) -> None:
-        """Report each name whose module does not exist. Another process may load the rest."""
+        """Report each name whose module was not loaded, and does not exist."""
         for name in sorted(self._unseen):
             if not _has_source(name.module):
                 self._reject(name, f"no Python module {name.module} has been imported")

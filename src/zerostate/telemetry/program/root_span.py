@@ -71,8 +71,8 @@ class RootSpan:
 
     @property
     def is_parent(self) -> bool:
-        """Whether the program's work becomes part of this process's open span."""
-        return bool(self.identity()) and not self._has_left
+        """Whether the program's work becomes part of a script's trace."""
+        return SPAN_KEY in self._context
 
     @property
     def has_served(self) -> bool:

@@ -56,7 +56,7 @@ class UntracedWork:
         self._program, self._root, self._open_spans = program, root, open_spans
         self._is_sampled_out, self._note = is_sampled_out, note
         # Shared with forked workers, which would all print the same message.
-        self._is_reported = mmap.mmap(-1, 1)
+        self._is_settled = mmap.mmap(-1, 1)
         self._pid = 0
         self._started_s = 0.0
         self._calls = RepeatedCalls()
@@ -64,16 +64,21 @@ class UntracedWork:
         self._thread: native.Thread | None = None
 
     def start(self) -> None:
-        """Watch this process, and each forked child from its first span."""
+        """Watch this process, and each forked worker of a server from its first span."""
         previous = self._open_spans.on_first_span
 
         def on_first_span() -> None:
             if previous is not None:
                 previous()
-            self._start_thread()
+            if not self._root.is_parent:
+                self._start_thread()
 
         self._open_spans.on_first_span = on_first_span
         self._start_thread()
+
+    def cancel(self) -> None:
+        """Report nothing, because the program traces work that this process cannot see."""
+        self._is_settled[0] = 1
 
     def finish(self, is_stopped: bool) -> None:  # noqa: FBT001  # a callback
         """Stop watching at exit; `is_stopped` is whether a signal has asked for it."""
@@ -87,7 +92,7 @@ class UntracedWork:
             self._report()
 
     def _start_thread(self) -> None:
-        if self._pid == os.getpid():
+        if self._pid == os.getpid() or self._is_settled[0]:
             return
         self._pid, self._started_s = os.getpid(), monotonic()
         self._calls, self._stop, self._thread = RepeatedCalls(), native.Event(), None
@@ -99,7 +104,7 @@ class UntracedWork:
         interval_s, window_end_s = INTERVAL_S, monotonic() + WINDOW_S
         # A fixed interval could follow the rhythm of the program.
         while not self._stop.wait(interval_s * jitter.uniform(0.5, 1.5)):
-            if self._is_reported[0]:
+            if self._is_settled[0]:
                 return
             if monotonic() > window_end_s:
                 self._calls, window_end_s = RepeatedCalls(), monotonic() + WINDOW_S
@@ -127,9 +132,9 @@ class UntracedWork:
         if functions and self._is_sampled_out():
             functions = []
         is_one_trace = bool(self._program) and self._root.is_parent
-        if self._is_reported[0] or not (functions or is_one_trace):
+        if self._is_settled[0] or not (functions or is_one_trace):
             return
-        self._is_reported[0] = 1
+        self._is_settled[0] = 1
         examples = " or ".join(f"--job {name}" for name in functions[:MAX_SUGGESTIONS])
         self._note(
             f"{self._program if is_one_trace else 'the program'} keeps working outside any"
