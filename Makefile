@@ -76,12 +76,15 @@ test-network: $(FULL) ## Test the peers, their commands and the demo
 test-project: $(FULL) ## Test the documentation, the packaging and the architecture
 	@$(PYTEST) --area project $(ARGS)
 
+# The time after which a property test of `make test-slow` generates no more examples; 0 is no limit.
+BUDGET_S = 20
+
 # It collects all files, because a test can get its mark from a fixture in another file.
 test-slow: $(FULL) ## Run the slow and property tests (SEED sets the random seed, SHARD=2/6 a part)
-	@seed=$(or $(SEED),$$RANDOM); echo "To reproduce: make test-slow SEED=$$seed"; \
+	@seed=$(or $(SEED),$$RANDOM); echo "To reproduce: make test-slow SEED=$$seed BUDGET_S=0"; \
 	ZEROSTATE_TEST_SEED=$$seed $(VENV)/bin/pytest -m "slow or property" \
 	    $(SLOW_WORKERS) --hypothesis-profile=thorough --hypothesis-seed=$$seed \
-	    --shard $(or $(SHARD),1/1) $(ARGS)
+	    --budget-s $(BUDGET_S) --rotate $$seed --shard $(or $(SHARD),1/1) $(ARGS)
 
 test-collector: $(FULL) ## Run the tests with the OpenTelemetry Collector, which is built once
 	@PYTHONPATH=tests $(VENV)/bin/python -m interop.collector_program

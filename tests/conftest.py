@@ -30,7 +30,7 @@ settings.register_profile(
     # The tests share the machine with worker and peer processes.
     suppress_health_check=[HealthCheck.too_slow],
 )
-# `make test-slow` sets a new seed for each run, in CI too.
+# `make test-slow` sets a new seed for each run, in CI too, and a budget (`kit.time_budget`).
 settings.register_profile(
     "thorough", settings.get_profile("zerostate"), max_examples=500, derandomize=False
 )
@@ -46,6 +46,7 @@ pytest_plugins = [
     "kit.costs",
     "kit.selection",
     "kit.shared_tls_context",
+    "kit.time_budget",
     "kit.tmpfs",
     "kit.workers",
 ]

@@ -22,6 +22,11 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v6 # Debian 12 has an older one
         with: { go-version: "1.26", cache: false }
+      - uses: actions/cache@v4 # the record of .ci/if-changed
+        with:
+          path: ~/.cache/zerostate/passed
+          key: passed-${{ github.run_id }}
+          restore-keys: passed-
       - run: .ci/run
 
   # The library and the stack, installed from wheels only. Peers need Linux.

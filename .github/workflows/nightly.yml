@@ -1,4 +1,5 @@
-# Runs `make test-slow`, which takes too long for every change.
+# Runs `make test-slow`, which takes too long for every change, and the checks that CI omits
+# while their inputs are unchanged.
 name: Nightly
 
 on:
@@ -31,5 +32,27 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v6 # Debian 12 has an older one
         with: { go-version: "1.26", cache: false }
-      - run: .ci/run test-slow SHARD=${{ matrix.shard }}
+      # Four consecutive seeds cover all rotated variants.
+      - run: .ci/run test-slow SHARD=${{ matrix.shard }} SEED=${{ github.run_number }}
         env: { ZEROSTATE_REQUIRE: "netns,postgresql,pypi,redis" }
+
+  platforms:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [lint-platforms, test-versions, test-windows ARGS=tests/e2e/test_portability.py]
+    runs-on: ubuntu-latest
+    container: debian:12
+    timeout-minutes: 45
+    steps:
+      - name: Install what a fresh clone needs
+        run: apt-get update -qq && apt-get install -y -qq ca-certificates git python3-dev python3-venv
+      - uses: actions/checkout@v5
+        with: { fetch-depth: 0 } # The library is installed from this clone.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-go@v6 # Debian 12 has an older one
+        with: { go-version: "1.26", cache: false }
+      - uses: mamba-org/setup-micromamba@v2 # fetches the newest Python and Windows CPython
+        with: { init-shell: none }
+      - run: .ci/run ${{ matrix.target }}
+        env: { ZEROSTATE_REQUIRE: "newest-python,wine" }

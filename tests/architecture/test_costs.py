@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from kit.areas import TESTS
-from kit.costs import RECORD, Cost, read_record
+from kit.costs import RECORD, SLOW_RECORD, Cost, read_record
 from kit.list_expensive import MARKER, regenerated
 from kit.selection import EXPENSIVE_TESTS
 
@@ -67,6 +67,33 @@ def test_run_adds_the_cpu_time_of_passed_tests_to_the_record(tmp_path, workers):
         "test_xfailed": [True, False],
         "test_child": [True, False],
     }
+
+
+@pytest.mark.parametrize(
+    ("options", "slow_tests"),
+    [([], {"test_long"}), (["--hypothesis-profile=ci"], {"test_long", "test_short"})],
+)
+def test_slow_tests_and_other_profiles_have_a_separate_record(
+    tmp_path, options, slow_tests
+):
+    (tmp_path / "test_a.py").write_text(
+        "import pytest\n@pytest.mark.slow\ndef test_long(): pass\ndef test_short(): pass"
+    )
+    (tmp_path / "pytest.ini").write_text(
+        "[pytest]\nmarkers = slow\naddopts = -p kit.costs -p _hypothesis_pytestplugin"
+    )
+    (tmp_path / RECORD).parent.mkdir()
+    (tmp_path / RECORD).write_text("{}")
+    variables = {"PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+
+    command = [sys.executable, "-m", "pytest", *options]
+    subprocess.run(command, cwd=tmp_path, env=os.environ | variables, check=True)
+
+    slow, other = (
+        {node_id.partition("::")[2] for node_id in read_record(tmp_path / record)}
+        for record in (SLOW_RECORD, RECORD)
+    )
+    assert (slow, other) == (slow_tests, {"test_long", "test_short"} - slow_tests)
 
 
 _RULES = f"test_a.py::*clickhouse*\n!test_a.py::test_kept\n{MARKER}"

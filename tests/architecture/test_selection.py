@@ -11,7 +11,7 @@ import yaml
 
 from architecture.repository import ROOT
 from kit.areas import TESTS
-from kit.selection import LONG_TIMEOUT_S, cost_of, listed_cost, patterns
+from kit.selection import LONG_TIMEOUT_S, TURNS, cost_of, listed_cost, patterns
 
 _FILES = [
     f"{folder}/test_{folder}{n}.py" for folder in ("unit", "e2e") for n in range(5)
@@ -61,7 +61,7 @@ def selected(tmp_path):
     (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = -p kit.selection --co -q")
     variables = {"PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 
-    def run(*options):
+    def run(*options, pattern=r"(\S+)::test_one"):
         output = subprocess.run(
             [sys.executable, "-m", "pytest", *options],
             cwd=tmp_path,
@@ -70,7 +70,7 @@ def selected(tmp_path):
             text=True,
             check=True,
         ).stdout
-        return re.findall(r"(\S+)::test_one", output)
+        return re.findall(pattern, output)
 
     return run
 
@@ -87,6 +87,38 @@ def test_parts_have_every_test_once(selected, options):
 @pytest.mark.parametrize("option", ["e2e/test_e2e1.py", "-ktest_e2e1"])
 def test_named_test_runs_whatever_it_costs(selected, option):
     assert selected("--cost=cheap", option) == ["e2e/test_e2e1.py"]
+
+
+_VARIANTS = """
+import pytest
+from pytest import mark, param
+
+@mark.slow
+@mark.parametrize("a", [param(n, marks=mark.rotated(n)) for n in range(4)])
+@mark.parametrize("b", [param(n, marks=mark.rotated(n)) for n in range(2)])
+def test_rotated(a, b): pass
+
+@mark.slow
+def test_only_slow(): pass
+
+@mark.rotated(0)
+def test_not_slow(): pass
+"""
+
+
+def test_consecutive_seeds_run_each_rotated_variant_once(selected, tmp_path):
+    (tmp_path / "test_variants.py").write_text(_VARIANTS)
+
+    def names(*options):
+        return selected(*options, pattern=r"(?m)^test_variants.py::(\S+)$")
+
+    everything = names()
+    runs = [names(f"--rotate={seed}") for seed in range(7, 7 + TURNS)]
+
+    always = ["test_only_slow", "test_not_slow"]
+    assert [run[2:] for run in runs] == [always] * TURNS
+    assert sorted(name for run in runs for name in run[:2]) == sorted(everything[:-2])
+    assert names("--rotate=7", "test_variants.py") == everything
 
 
 def test_expensive_test_has_the_long_timeout(request):
@@ -115,6 +147,16 @@ def test_slow_target_selects_only_by_mark_and_shard(variables, shard):
     assert "tests/" not in recipe
 
 
+@pytest.mark.parametrize(("variables", "budget_s"), [([], 20), (["BUDGET_S=0"], 0)])
+def test_slow_target_rotates_by_its_seed_and_has_a_budget(variables, budget_s):
+    command = ["make", "--dry-run", "test-slow", "FULL=", *variables]
+    environ = {"PATH": os.environ["PATH"]}
+
+    recipe = subprocess.check_output(command, cwd=ROOT, env=environ, text=True)
+
+    assert f"--budget-s {budget_s} --rotate $seed " in recipe
+
+
 def job_of(workflow, name):
     text = (ROOT / ".github/workflows" / workflow).read_text()
     return yaml.safe_load(text)["jobs"][name]
@@ -138,4 +180,7 @@ def test_nightly_workflow_runs_every_shard():
     shards = job["strategy"]["matrix"]["shard"]
 
     assert shards == [f"{n + 1}/{len(shards)}" for n in range(len(shards))]
-    assert job["steps"][-1]["run"] == ".ci/run test-slow SHARD=${{ matrix.shard }}"
+    # Consecutive seeds cover all rotated variants.
+    assert job["steps"][-1]["run"] == (
+        ".ci/run test-slow SHARD=${{ matrix.shard }} SEED=${{ github.run_number }}"
+    )

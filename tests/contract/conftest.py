@@ -56,8 +56,12 @@ def _durable(path):
         "memory",
         "durable",
         "clickhouse",
-        pytest.param("clickhouse-views", marks=pytest.mark.slow),
-        pytest.param("clickhouse-shards", marks=pytest.mark.slow),
+        pytest.param(
+            "clickhouse-views", marks=[pytest.mark.slow, pytest.mark.rotated(0)]
+        ),
+        pytest.param(
+            "clickhouse-shards", marks=[pytest.mark.slow, pytest.mark.rotated(2)]
+        ),
     ],
 )
 def backend(request):

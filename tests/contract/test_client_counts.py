@@ -182,7 +182,14 @@ def _check_notification(alert, simulation, now_s):
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
-    "number", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in range(1, 10))]
+    "number",
+    [
+        0,
+        *(
+            pytest.param(n, marks=[pytest.mark.slow, pytest.mark.rotated(n)])
+            for n in range(1, 10)
+        ),
+    ],
 )
 @pytest.mark.parametrize("with_store", ["durable", "clickhouse"], indirect=True)
 def test_counts_equal_those_of_the_clients(with_store, tmp_path_factory, seed, number):

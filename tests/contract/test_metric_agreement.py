@@ -5,7 +5,7 @@ import json
 import re
 from dataclasses import replace
 from datetime import datetime
-from itertools import pairwise
+from itertools import pairwise, product
 from math import inf
 from types import SimpleNamespace
 
@@ -54,12 +54,12 @@ selections = pytest.mark.parametrize(
 @pytest.fixture(
     scope="module",
     params=[
-        pytest.param(
-            (backend, seed),
-            marks=[] if (backend, seed) == ("segments", 0) else [pytest.mark.slow],
-        )
-        for backend in ("segments", "clickhouse")
-        for seed in range(4)
+        ("segments", 0),
+        *(
+            pytest.param(each, marks=[pytest.mark.slow, pytest.mark.rotated(number)])
+            for number, each in enumerate(product(("segments", "clickhouse"), range(4)))
+            if each != ("segments", 0)
+        ),
     ],
     ids=lambda param: f"{param[0]}-{param[1]}",
 )

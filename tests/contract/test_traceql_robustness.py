@@ -195,7 +195,13 @@ def test_query_at_length_limit_returns_result_or_400(get, shape):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("shape", REPEATED)
+@pytest.mark.parametrize(
+    "shape",
+    [
+        pytest.param(each, marks=pytest.mark.rotated(n))
+        for n, each in enumerate(REPEATED)
+    ],
+)
 @pytest.mark.parametrize("count", [MAX_LABELS - 1, MAX_HEIGHT - 5, MAX_NODES // 5])
 def test_query_near_size_limits_returns_result_or_400(get, shape, count):
     path, head, part, tail = REPEATED[shape]

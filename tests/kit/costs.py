@@ -1,5 +1,7 @@
 """pytest plugin that records the CPU time of each test in ``build/test-costs.json``.
 
+Slow tests, and all that run with another Hypothesis profile, go to ``build/slow-test-costs.json``.
+
 A run replaces the entries of the tests that passed or failed as expected, and retains the others. The time includes
 the subprocesses that have been waited for, and the processes passed to `watch`. It omits the
 workers of task runners, whose fork server all tests share.
@@ -17,6 +19,9 @@ import pytest
 
 RECORD: Final = Path("build/test-costs.json")
 """The record's path, relative to pytest's root directory."""
+
+SLOW_RECORD: Final = Path("build/slow-test-costs.json")
+"""The record of `make test-slow`, whose times must not affect the list of expensive tests."""
 
 _STAT_CPU_FIELDS: Final = slice(11, 15)
 """The user and system times of a process and its children, after the name in ``/proc/PID/stat``."""
@@ -87,17 +92,21 @@ def sample_watched() -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    # Other systems and other numbers of examples would distort the record.
-    if sys.platform == "linux" and not config.getoption("hypothesis_profile", None):
-        config.pluginmanager.register(_Recorder(config.rootpath / RECORD))
+    # Other systems would distort the record.
+    if sys.platform == "linux":
+        has_profile = bool(config.getoption("hypothesis_profile", None))
+        config.pluginmanager.register(
+            _Recorder(config.rootpath, has_profile=has_profile)
+        )
 
 
 class _Recorder:
     """Plugin that passes the times in reports, which `kit.workers` forwards to the parent."""
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._costs: dict[str, Cost] = {}
+    def __init__(self, root: Path, *, has_profile: bool) -> None:
+        self._root = root
+        self._has_profile = has_profile
+        self._costs: dict[Path, dict[str, Cost]] = {RECORD: {}, SLOW_RECORD: {}}
         self._incomplete: set[str] = set()
         self._pid = os.getpid()
 
@@ -116,24 +125,29 @@ class _Recorder:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         has_completed = report.passed or hasattr(report, "wasxfail")
-        if not has_completed or "slow" in report.keywords:
+        if not has_completed:
             self._incomplete.add(report.nodeid)
             return
-        call_s, fixtures_s, wall_s = self._costs.get(report.nodeid, Cost())
+        is_slow = self._has_profile or "slow" in report.keywords
+        costs = self._costs[SLOW_RECORD if is_slow else RECORD]
+        call_s, fixtures_s, wall_s = costs.get(report.nodeid, Cost())
         if report.when == "call":
             call_s += report.cpu_s
         else:
             fixtures_s += report.cpu_s
-        self._costs[report.nodeid] = Cost(call_s, fixtures_s, wall_s + report.duration)
+        costs[report.nodeid] = Cost(call_s, fixtures_s, wall_s + report.duration)
 
     def pytest_sessionfinish(self) -> None:
-        if os.getpid() != self._pid or not self._costs:
-            return
-        costs = read_record(self._path) if self._path.exists() else {}
-        for node_id in self._costs.keys() - self._incomplete:
-            costs[node_id] = Cost(*(round(each, 3) for each in self._costs[node_id]))
-        self._path.parent.mkdir(exist_ok=True)
+        for record, costs in self._costs.items():
+            if costs and os.getpid() == self._pid:
+                self._update(self._root / record, costs)
+
+    def _update(self, path: Path, measured: dict[str, Cost]) -> None:
+        costs = read_record(path) if path.exists() else {}
+        for node_id in measured.keys() - self._incomplete:
+            costs[node_id] = Cost(*(round(each, 3) for each in measured[node_id]))
+        path.parent.mkdir(exist_ok=True)
         # A concurrent run must not read a partial file.
-        temporary = self._path.with_suffix(f".{self._pid}")
+        temporary = path.with_suffix(f".{self._pid}")
         temporary.write_text(json.dumps(costs), encoding="utf-8")
-        temporary.replace(self._path)
+        temporary.replace(path)

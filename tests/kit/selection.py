@@ -1,7 +1,7 @@
-"""pytest plugin that runs a part of the tests: ``--cost CLASS`` and ``--shard I/N``.
+"""pytest plugin that runs a part of the tests: ``--cost CLASS``, ``--shard I/N`` and ``--rotate SEED``.
 
 Every test has exactly one class and one shard, so the parts add up to the whole suite.
-The class also determines its timeout.
+So do the runs with `TURNS` consecutive seeds. The class also determines its timeout.
 """
 
 import re
@@ -22,6 +22,9 @@ LONG_TIMEOUT_S: Final = 600.0
 It shares its core with others of its kind, and in a fresh clone it may have to build or
 install what it tests.
 """
+
+TURNS: Final = 4
+"""Number of runs among which the slow variants with the mark ``rotated`` are divided."""
 
 
 def parse_patterns(text: str) -> tuple[str, ...]:
@@ -65,6 +68,16 @@ def shard_of(node_id: str, count: int) -> int:
     return 1 + zlib.crc32(node_id.partition("::")[0].encode()) % count
 
 
+def _is_due(item: pytest.Item, seed: int | None) -> bool:
+    """Return whether it is the turn of a test, which the numbers of its marks determine."""
+    numbers = [mark.args[0] for mark in item.iter_markers("rotated")]
+    if seed is None or not numbers or not item.get_closest_marker("slow"):
+        return True
+    # The offset spreads files over the turns. A file's tests with one number share fixtures.
+    offset = zlib.crc32(item.path.name.encode())
+    return (offset + sum(numbers) - seed) % TURNS == 0
+
+
 def _parse_shard(text: str) -> tuple[int, int]:
     match = re.fullmatch(r"([0-9]+)/([0-9]+)", text)
     if not match or not 1 <= int(match[1]) <= int(match[2]):
@@ -81,13 +94,27 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--shard", type=_parse_shard, default=(1, 1), help="run one part, such as 2/6"
     )
+    parser.addoption(
+        "--rotate",
+        type=int,
+        metavar="SEED",
+        help="run only this seed's rotated variants, unless paths or -k select tests",
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers",
+        f"rotated(number): a slow variant that `make test-slow` runs with 1 of {TURNS} seeds",
+    )
 
 
 def pytest_collection_modifyitems(
     config: pytest.Config, items: list[pytest.Item]
 ) -> None:
     option = config.option
-    cost = None if option.file_or_dir or option.keyword else option.cost
+    is_named = option.file_or_dir or option.keyword
+    cost, seed = (None, None) if is_named else (option.cost, option.rotate)
     shard, count = option.shard
     selected, deselected = [], []
     for item in items:
@@ -96,7 +123,8 @@ def pytest_collection_modifyitems(
         if is_long and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
         has_cost = cost in (None, own_cost)
-        is_selected = has_cost and shard_of(item.nodeid, count) == shard
+        has_shard = shard_of(item.nodeid, count) == shard
+        is_selected = has_cost and has_shard and _is_due(item, seed)
         (selected if is_selected else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
     items[:] = selected

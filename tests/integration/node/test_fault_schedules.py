@@ -70,6 +70,8 @@ def test_requester_interruption_is_neither_retry_nor_executor_failure(run_job, k
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("number", range(SCHEDULES))
+@pytest.mark.parametrize(
+    "number", [pytest.param(n, marks=pytest.mark.rotated(n)) for n in range(SCHEDULES)]
+)
 def test_accounts_agree_after_faults(run_job, seed, number):
     run_job(schedule(f"{seed} {number}"), number)

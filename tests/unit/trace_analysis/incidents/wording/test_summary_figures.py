@@ -40,7 +40,13 @@ _EXEMPT = {
 }
 """The kinds of fact whose figures no scenario recomputes, by reason."""
 
-_SEEDS = [1, *(pytest.param(each, marks=pytest.mark.slow) for each in range(2, 9))]
+_SEEDS = [
+    1,
+    *(
+        pytest.param(each, marks=[pytest.mark.slow, pytest.mark.rotated(each)])
+        for each in range(2, 9)
+    ),
+]
 
 
 def _details(incident):
