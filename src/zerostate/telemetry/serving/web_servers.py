@@ -77,6 +77,8 @@ def _patch_granian(interface: str, module: ModuleType) -> None:
 
 def _patch_granian_3(interface: str, module: ModuleType) -> None:
     """Adapt the class of each runtime, such as ``AsyncIOASGIApp``."""
+    if not can_patch(module):
+        return
 
     def wrapping(initialise: Callable[..., None]) -> Callable[..., None]:
         @functools.wraps(initialise)
