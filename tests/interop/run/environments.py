@@ -45,16 +45,20 @@ def install(name: str) -> Path:
     return cannot_run("pypi", f"cannot install {pins.name}: {done.stderr[-300:]}")
 
 
-def run_in(environment, directory, command, receiver=None, **variables):
-    """Run `command` in `directory`, as a user who has activated `environment`."""
-    environ = {
+def activated(environment):
+    """Return the variables of a user who has activated `environment`."""
+    return {
         "PATH": f"{environment / 'bin'}{os.pathsep}{os.defpath}",
         "VIRTUAL_ENV": str(environment),
         "HOME": str(environment / "home"),
         "LANG": "C.UTF-8",
         "AWS_EC2_METADATA_DISABLED": "true",
-        **variables,
     }
+
+
+def run_in(environment, directory, command, receiver=None, **variables):
+    """Run `command` in `directory`, as a user who has activated `environment`."""
+    environ = activated(environment) | variables
     if receiver is not None:
         environ["OTEL_EXPORTER_OTLP_ENDPOINT"] = f"http://127.0.0.1:{receiver.port}"
         environ["OTEL_EXPORTER_OTLP_PROTOCOL"] = "http/protobuf"

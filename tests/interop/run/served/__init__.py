@@ -1,0 +1,1 @@
+"""The applications that test_servers.py runs on each server."""
