@@ -246,15 +246,17 @@ import os, threading
 from zerostate.telemetry.profiling import repeated_calls
 from zerostate.telemetry.program import untraced_work
 sampled, add = threading.Semaphore(0), repeated_calls.RepeatedCalls.add
-def add_and_release(*arguments):
+def _add_and_release(*arguments):
     add(*arguments)
     sampled.release()
-repeated_calls.RepeatedCalls.add = add_and_release
+repeated_calls.RepeatedCalls.add = _add_and_release
 untraced_work.LONG_RUN_S = untraced_work.INTERVAL_S
 def refresh():
     sampled.acquire(), sampled.acquire()
+def purge(): pass
 def main():
-    refresh(), refresh()
+    for job in refresh, refresh:
+        job()
     sampled.acquire()
 main()
 """
@@ -262,7 +264,7 @@ main()
 
     assert done.returncode == 0, done.stderr
     assert re.findall("outside any request or job; .*, add (.*)", done.stderr) == [
-        "--job job:refresh"
+        "--job job:refresh --job job:purge"
     ]
 
 

@@ -34,11 +34,11 @@ def render(calls, callers, sample_s):
 
 def functions(jobs, sample_s):
     consume(calls := RepeatedCalls(), jobs, sample_s)
-    return [name.rpartition(".")[2] for name in calls.functions()]
+    return [function.name for function in calls.functions()]
 
 
 def test_outermost_function_that_returns_and_is_called_again_is_named():
-    assert functions(jobs=2, sample_s=0.5) == ["test_repeated_calls:handle"]
+    assert functions(jobs=2, sample_s=0.5) == ["handle"]
 
 
 def test_single_call_is_not_repeated_work():
@@ -47,6 +47,15 @@ def test_single_call_is_not_repeated_work():
 
 def test_short_calls_are_not_repeated_work():
     assert functions(jobs=3, sample_s=0.25) == []
+
+
+def test_call_that_is_missing_from_some_samples_is_not_repeated():
+    calls, frames = RepeatedCalls(), [sys._getframe()]
+    for _ in range(3):
+        calls.add([frames], 1)
+        calls.add([], 1)
+
+    assert calls.functions() == []
 
 
 def test_stacks_of_threads_and_tasks_in_a_traced_span_are_omitted():

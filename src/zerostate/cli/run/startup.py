@@ -45,6 +45,7 @@ from zerostate.telemetry.program.root_span import RootSpan
 from zerostate.telemetry.program.untraced_work import UntracedWork
 from zerostate.telemetry.provider import install_listeners
 from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.serving.untraced import WATCH
 from zerostate.telemetry.serving.web_servers import trace_web_servers
 from zerostate.telemetry.settings.destinations import SUBSTITUTES
 from zerostate.telemetry.settings.resource import PACKAGE, REPOSITORY
@@ -126,8 +127,12 @@ def _trace_job_functions(
         return
     from zerostate.telemetry.program import job_functions  # noqa: PLC0415  # only on use
 
+    def before_job() -> None:
+        WATCH.is_traced = True
+        root.release()
+
     names = [job_functions.JobName(*name) for name in settings.jobs]
-    jobs = job_functions.JobFunctions(names, note, root.release)
+    jobs = job_functions.JobFunctions(names, note, before_job)
     jobs.install(sys.argv[0], program.name if sys.argv[0] == "-m" else "")
     pid = os.getpid()
 

@@ -1,10 +1,9 @@
 """The functions of an application that are called repeatedly, as samples of stacks show."""
 
-from collections import Counter
 from collections.abc import Iterable, Sequence
 from pathlib import PurePath
 from types import FrameType
-from typing import Final, final
+from typing import Final, NamedTuple, final
 
 from zerostate.telemetry.profiling.call_sites import invocation_of
 from zerostate.telemetry.profiling.stacks import IMPORTLIB, site_of
@@ -17,54 +16,63 @@ MAX_PATHS: Final = 1000
 """Distinct stacks that are counted."""
 
 
+class Function(NamedTuple):
+    module: str
+    name: str
+    file: str
+
+
 @final
 class RepeatedCalls:
-    """Counts by ``module:function``. Only names are retained, never frames."""
+    """The calls and the time of each function. Only names are retained, never frames."""
 
     def __init__(self) -> None:
-        self._running: dict[int, str] = {}
+        self._running: dict[int, Function] = {}
         """The function of each invocation in the latest sample."""
-        self._finished: Counter[str] = Counter()
-        self._time_s: dict[tuple[str, ...], float] = {}
+        self._absent: dict[Function, set[int]] = {}
+        """Up to `MIN_CALLS` earlier invocations of each function, which have not reappeared."""
+        self._time_s: dict[tuple[Function, ...], float] = {}
 
     def add(self, stacks: Iterable[Sequence[FrameType]], elapsed_s: float) -> None:
         """Add one sample of all stacks, each of which starts with its outermost frame."""
-        running: dict[int, str] = {}
+        running: dict[int, Function] = {}
         paths = set()
         for frames in stacks:
-            if any(frame.f_code.co_filename.startswith(IMPORTLIB) for frame in frames):
-                continue
-            named = {invocation_of(f): name for f in frames if (name := _name(f))}
-            running |= named
-            paths.add(tuple(named.values()))
-        self._finished.update(
-            name for key, name in self._running.items() if key not in running
-        )
+            own = {invocation_of(f): found for f in frames if (found := _function(f))}
+            running |= own
+            if not any(f.f_code.co_filename.startswith(IMPORTLIB) for f in frames):
+                paths.add(tuple(own.values()))
+        for invocation, function in (self._running | running).items():
+            absent = self._absent.setdefault(function, set())
+            if invocation in running:
+                absent.discard(invocation)  # it was only inside a span for a while
+            elif len(absent) < MIN_CALLS:
+                absent.add(invocation)
         self._running = running
         for path in paths:
             if path in self._time_s or len(self._time_s) < MAX_PATHS:
                 self._time_s[path] = self._time_s.get(path, 0) + elapsed_s
 
-    def functions(self) -> list[str]:
+    def functions(self) -> list[Function]:
         """Return the outermost repeated function of each stack, the busiest first."""
-        time_s: dict[str, float] = {}
+        time_s: dict[Function, float] = {}
         for path, path_s in self._time_s.items():
-            repeated = (name for name in path if self._finished[name] >= MIN_CALLS)
-            if name := next(repeated, None):
-                time_s[name] = time_s.get(name, 0) + path_s
-        busy = [name for name in time_s if time_s[name] >= MIN_TIME_S]
+            repeated = (each for each in path if len(self._absent[each]) >= MIN_CALLS)
+            if function := next(repeated, None):
+                time_s[function] = time_s.get(function, 0) + path_s
+        busy = [function for function in time_s if time_s[function] >= MIN_TIME_S]
         return sorted(busy, key=time_s.__getitem__, reverse=True)
 
 
-def _name(frame: FrameType) -> str:
-    """Return the name by which ``--job`` finds the function of `frame`, if there is one."""
+def _function(frame: FrameType) -> Function | None:
+    """Return the function of `frame` as ``--job`` names it, if it is the application's."""
     code = frame.f_code
-    function = code.co_qualname.replace("<locals>.", "")
-    if "<" in function or not site_of(frame).is_application:
-        return ""
-    module = getattr(frame.f_globals.get("__spec__"), "name", "")
+    name = code.co_qualname.replace("<locals>.", "")
+    if "<" in name or not site_of(frame).is_application:
+        return None
+    module = str(getattr(frame.f_globals.get("__spec__"), "name", ""))
     stem = PurePath(code.co_filename).stem
     # A program may load a file under a generated name.
-    if stem != "__init__" and str(module).rpartition(".")[2] != stem:
+    if stem != "__init__" and module.rpartition(".")[2] != stem:
         module = stem
-    return f"{module}:{function}"
+    return Function(module, name, code.co_filename)

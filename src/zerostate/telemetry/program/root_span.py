@@ -84,8 +84,9 @@ class RootSpan:
         """Whether the program has handled SIGINT or SIGTERM."""
         return self._is_stopped
 
-    def is_span(self, span: object) -> bool:
-        return span is self._span
+    @property
+    def span_id(self) -> int:
+        return self._span.get_span_context().span_id
 
     def enter(
         self,

@@ -2,20 +2,26 @@
 
 import mmap
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from random import Random
 from time import monotonic, thread_time
 from typing import Final, final
 
+from opentelemetry.trace import SpanKind
+
 from zerostate.telemetry.profiling.activities import untraced_stacks
-from zerostate.telemetry.profiling.repeated_calls import RepeatedCalls
+from zerostate.telemetry.profiling.repeated_calls import Function, RepeatedCalls
+from zerostate.telemetry.program.handler_search import similar_handlers
 from zerostate.telemetry.program.root_span import RootSpan
 from zerostate.telemetry.recorder.open_spans import OpenSpans
 from zerostate.telemetry.runtime import native
 
 LONG_RUN_S: Final = 30.0
 """Age from which a process is reported while it runs."""
+
+UNEXPLAINED_RUN_S: Final = 60.0
+"""Age from which a script is reported although no function can be suggested yet."""
 
 MIN_RUN_S: Final = 5.0
 """Age from which a script is reported when a signal stops it."""
@@ -27,7 +33,8 @@ INTERVAL_S: Final = 0.25
 CPU_BUDGET_RATIO: Final = 0.001
 """Share of one core that the samples may use; their interval grows to meet it."""
 
-MAX_SUGGESTIONS: Final = 3
+MAX_SUGGESTIONS: Final = 6
+"""Functions that the message names."""
 
 _STOP_TIMEOUT_S: Final = 1.0
 
@@ -89,7 +96,7 @@ class UntracedWork:
             self._thread.join(_STOP_TIMEOUT_S)
         is_long = is_stopped and monotonic() - self._started_s >= MIN_RUN_S
         if is_long or not self._root.is_parent:
-            self._report()
+            self._report(needs_function=False)
 
     def _start_thread(self) -> None:
         if self._pid == os.getpid() or self._is_settled[0]:
@@ -110,8 +117,8 @@ class UntracedWork:
                 self._calls, window_end_s = RepeatedCalls(), monotonic() + WINDOW_S
             before_s = thread_time()
             self._sample()
-            if monotonic() - self._started_s >= LONG_RUN_S:
-                self._report()
+            if (age_s := monotonic() - self._started_s) >= LONG_RUN_S:
+                self._report(needs_function=age_s < UNEXPLAINED_RUN_S)
             cost_s = thread_time() - before_s
             interval_s = min(LONG_RUN_S, max(INTERVAL_S, cost_s / CPU_BUDGET_RATIO))
 
@@ -120,24 +127,46 @@ class UntracedWork:
         if self._open_spans.current_owner is None or native.green_library():
             return
         owners = self._open_spans.owners.copy()
-        traced = {span for span in owners if not self._root.is_span(span)}
+        # A query or a call that is in no request or job is itself untraced work.
+        root_id = self._root.span_id
+        traced = {
+            span
+            for span in owners
+            if span.span_id != root_id
+            and (span.kind is not SpanKind.CLIENT or span.parent_id not in {0, root_id})
+        }
         # The program's threads may change what is being read.
         with suppress(Exception):
             self._calls.add(untraced_stacks(owners.values(), traced), INTERVAL_S)
 
-    def _report(self) -> None:
+    def _report(self, *, needs_function: bool) -> None:
         if self._root.has_served:
             self._root.release()
         functions = self._calls.functions()
         if functions and self._is_sampled_out():
             functions = []
         is_one_trace = bool(self._program) and self._root.is_parent
-        if self._is_settled[0] or not (functions or is_one_trace):
+        if self._is_settled[0] or not (
+            functions or (is_one_trace and not needs_function)
+        ):
             return
         self._is_settled[0] = 1
-        examples = " or ".join(f"--job {name}" for name in functions[:MAX_SUGGESTIONS])
         self._note(
             f"{self._program if is_one_trace else 'the program'} keeps working outside any"
             " request or job; to give each call of a function its own trace, add"
-            f" {examples or '--job MODULE:FUNCTION'}"
+            f" {_options(functions) or '--job MODULE:FUNCTION'}"
         )
+
+
+def _options(functions: Sequence[Function]) -> str:
+    names = [f"{each.module}:{each.name}" for each in functions]
+    for each in functions[:MAX_SUGGESTIONS]:
+        others = similar_handlers(each.file, each.name)
+        names += [f"{each.module}:{other}" for other in others]
+    names = list(dict.fromkeys(names))
+    options = " ".join(f"--job {name}" for name in names[:MAX_SUGGESTIONS])
+    return (
+        f"{options}, and likewise for other handlers"
+        if names[MAX_SUGGESTIONS:]
+        else options
+    )

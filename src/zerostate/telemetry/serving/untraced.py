@@ -46,7 +46,7 @@ class _Watch:
                 f"requests are not traced: port {self._port} has accepted connections, but"
                 " no instrumentation covers its server; use an ASGI or WSGI server such as"
                 " uvicorn or gunicorn, install the framework's OpenTelemetry"
-                " instrumentation, or start a span of kind SERVER for each request"
+                " instrumentation, or name each handler with --job MODULE:FUNCTION"
             )
         elif _has_served_under_uwsgi():
             self._note = None
