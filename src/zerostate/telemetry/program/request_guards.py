@@ -3,7 +3,7 @@
 # ruff: noqa: ANN401  # the instrumentations are optional, and have no public hooks
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from opentelemetry import context
@@ -20,6 +20,7 @@ from zerostate.telemetry.runtime.private_patches import patch_when_imported
 _WSGI: Final = "opentelemetry.instrumentation.wsgi"
 """It also describes the requests of Django, Falcon, Flask and Pyramid."""
 
+_ASGI: Final = "opentelemetry.instrumentation.asgi"
 _FALCON: Final = "opentelemetry.instrumentation.falcon"
 _DJANGO: Final = "opentelemetry.instrumentation.django"
 _DJANGO_HOOKS: Final = (
@@ -52,6 +53,7 @@ def guard_requests(
     install_shortcuts()
     is_ours = functools.partial(is_automatic, _DJANGO)
     when_imported(_WSGI, functools.partial(_guard_wsgi, report))
+    when_imported(_ASGI, _guard_asgi)
     patch_when_imported(_FALCON, _guard_falcon)
     patch_when_imported(
         DJANGO_MIDDLEWARE, functools.partial(_guard_django, report, is_ours)
@@ -85,6 +87,30 @@ def _with_latin_1_path(environ: dict[str, Any]) -> dict[str, Any]:
         for name in ("SCRIPT_NAME", "PATH_INFO")
         if name in environ
     }
+
+
+def _guard_asgi(module: Any) -> None:
+    """Keep the middleware from consuming or rejecting the headers of a response.
+
+    They may be an iterator, and some servers accept `str` in them.
+    """
+
+    def guarded(read: Callable[..., Any], empty: Callable[[], object]) -> object:
+        @functools.wraps(read)
+        def read_safely(carrier: Any, *args: Any, **kwargs: Any) -> Any:
+            if isinstance(carrier.get("headers"), Iterator):
+                return empty()
+            try:
+                return read(carrier, *args, **kwargs)
+            except (AttributeError, TypeError, ValueError):  # for the server to judge
+                return empty()
+
+        return read_safely
+
+    module.asgi_getter.get = guarded(module.asgi_getter.get, lambda: None)
+    module.collect_custom_headers_attributes = guarded(
+        module.collect_custom_headers_attributes, dict
+    )
 
 
 def _guard_falcon(module: Any) -> None:

@@ -5,6 +5,9 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Any, Final, TypeAlias, final
 
+from opentelemetry.trace import Span
+from typing_extensions import override
+
 from zerostate.telemetry.log_export.escaped_errors import note_escaped
 from zerostate.telemetry.runtime.hidden_frame import hide_frame
 from zerostate.telemetry.runtime.runtime_context import set_context
@@ -71,6 +74,13 @@ class _Request(Request):
     _rejection: type[OSError] | None = None
     """What the server has raised for a message to a client that had left."""
 
+    @override
+    def adopt(self, span: Span) -> None:
+        super().adopt(span)
+        # FastAPI does not observe the response to a handshake.
+        if self.is_session:
+            self.expect_stream()
+
     async def receive(self) -> _Message:
         try:
             message = await self.receive_from_server()
@@ -117,6 +127,8 @@ class _Request(Request):
             self.respond(HTTPStatus.FORBIDDEN.value, ())
 
     def _after_body(self, message: _Message) -> None:
+        if self._start is None:  # gunicorn rejects it only when the application returns
+            return
         if message.get("more_body"):
             with suppress(TypeError):  # a server may accept any false value
                 self._sent_bytes += len(message.get("body", b""))

@@ -155,8 +155,10 @@ class Request:
             set_context(Context(values))
             self.matched_route = ""
             if self.layer.is_covered is None and not self.is_session:
-                # The untraced application around a mount has routes of its own.
-                self.layer.is_covered = MOUNT_KEY not in self.carrier
+                # The untraced application around a mount has routes of its own, and a
+                # thread pool finds the request only in the context of a generic span.
+                is_found = CURRENT.get() is self
+                self.layer.is_covered = is_found and MOUNT_KEY not in self.carrier
         return True
 
     def adopt(self, span: Span) -> None:

@@ -15,7 +15,10 @@ from zerostate.telemetry.runtime.runtime_context import (
     get_context,
     set_context,
 )
-from zerostate.telemetry.serving.generic_spans import INCOMPLETE_RESPONSE
+from zerostate.telemetry.serving.generic_spans import (
+    FIRST_SERVER_ERROR,
+    INCOMPLETE_RESPONSE,
+)
 
 _STATUS_KEYS: Final = ("http.status_code", "http.response.status_code")
 
@@ -56,4 +59,7 @@ class Stream:
         elif omission:
             span.set_attribute("error.type", INCOMPLETE_RESPONSE)
             span.set_status(StatusCode.ERROR, omission)
+        elif status >= FIRST_SERVER_ERROR and span.status.is_unset:
+            span.set_attribute("error.type", str(status))
+            span.set_status(StatusCode.ERROR)
         span.end()
