@@ -70,6 +70,15 @@ def test_gaps_name_what_each_service_lacks(ask):
     assert body["complete"]
 
 
+def test_job_without_calls_takes_the_place_of_server_spans(ask):
+    recording = Recording()
+    recording.add("worker SELECT", 1, kind=SpanKind.CLIENT, facts=MYSQL)
+    function = {"code.function.name": "tasks.resize"}
+    recording.add("worker tasks.resize", 2, kind=SpanKind.INTERNAL, facts=function)
+
+    assert kinds_of(ask(recording)) == {"worker": ["addresses"]}
+
+
 @pytest.mark.parametrize("first_s", [0, 120], ids=["in the range", "before it"])
 def test_gap_is_refuted_by_one_span_outside_the_sample(ask, monkeypatch, first_s):
     monkeypatch.setattr(search, "_MAX_EXEMPLARS", 0)

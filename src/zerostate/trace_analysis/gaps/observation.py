@@ -83,7 +83,8 @@ class Observations:
             elif request.work is Work.SERVED:
                 self._add_request(span, request, is_named=request.naming != entry)
             elif entry not in tree.calls:
-                if entry in parents and entry not in tree.steps:
+                is_function = first_text(span.attributes, *keys.CODE_FUNCTION)
+                if (entry in parents or is_function) and entry not in tree.steps:
                     # The spans of a job or a script take the place of server spans.
                     self.received.add(GapKind.SERVER_SPANS)
             elif span.timed.is_root and _is_lone_call(tree, own, entry):
