@@ -95,7 +95,7 @@ test-collector: $(FULL) ## Run the tests with the OpenTelemetry Collector, which
 test-container: ## Build and run the container images, with Docker or else buildah
 	@$(or $(PYTHON),python3) tools/platforms/test_container.py $(ARGS)
 
-test-versions: $(FULL) ## Test the oldest and newest OpenTelemetry, and the newest Python
+test-versions: $(FULL) ## Test the oldest and newest dependencies, and the newest Python
 	@tools/platforms/test_versions.sh $(ARGS)
 
 test-windows: $(FULL) ## Test the library and the stack with Windows CPython under Wine

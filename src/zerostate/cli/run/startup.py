@@ -16,6 +16,7 @@ from zerostate.cli.run.settings import VARIABLE, RunSettings
 from zerostate.errors import ConfigError
 from zerostate.telemetry import TelemetryConfig, TelemetryHandle, init_tracer, run_file
 from zerostate.telemetry.export import DestinationConfig, FileTarget
+from zerostate.telemetry.profiling.known_frames import recognise
 from zerostate.telemetry.profiling.stacks import LAUNCHED
 from zerostate.telemetry.program import (
     own_providers,
@@ -45,6 +46,7 @@ from zerostate.telemetry.program.root_span import RootSpan
 from zerostate.telemetry.program.untraced_work import UntracedWork
 from zerostate.telemetry.provider import install_listeners
 from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.runtime.private_frames import Role
 from zerostate.telemetry.serving.untraced import WATCH
 from zerostate.telemetry.serving.web_servers import trace_web_servers
 from zerostate.telemetry.settings.destinations import SUBSTITUTES
@@ -92,6 +94,7 @@ def start(isolation: AbstractContextManager[object]) -> None:
         exits = Exits(settings, telemetry, root, isolation, collect_metrics)
         if not telemetry.is_enabled:
             return
+        recognise(Role.CALLER)  # reports a release that lacks these functions
         # First, because an instrumentation binds the names that this replaces.
         trace_web_servers(note, disabled_instrumentations())
         activate_instrumentations(
