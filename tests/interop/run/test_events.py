@@ -4,10 +4,12 @@ import json
 
 import pytest
 
+from interop.run import test_workers
 from interop.run.environments import ZEROSTATE, install, run_in
-from interop.run.test_workers import redis_socket as redis_socket
 
 pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.timeout(900)]
+
+redis_socket = test_workers.redis_socket
 
 FLASK_SOCKETIO = """
 import flask, flask_socketio
