@@ -75,6 +75,8 @@ SECRETS = {
         (f"https://host/?X-Amz-Signature={BODY}", BODY),
         (f"/data.json?auth={BODY}", BODY),
         (f"/maps?key={BODY}", BODY),
+        (f"key={BODY}&zoom=2", BODY),
+        (f"/translate?subscription-key={BODY}", BODY),
         (f"session_key={BODY}", BODY),
     ],
     "truncated_token": [(" AIza" + f"{DIGITS}…", DIGITS)],

@@ -12,7 +12,7 @@ MASK: Final = "REDACTED"
 NAMES: Final = (
     r"(?:pass(?:word|wd|phrase)(?:[_-]?(?:confirm(?:ation)?|repeat|again|new|old))?"
     r"|pwd|credentials?|mnemonic|seed[_-]?phrase"
-    r"|(?:api|access|auth|private|secret|signing|encryption|account)[_-]?key"
+    r"|(?:api|access|auth|private|secret|signing|encryption|account|subscription)[_-]?key"
     r"|secret(?:[_-]?access[_-]?key)?)[0-9]{0,2}"
 )
 """Pattern of the lower-case names of passwords and keys."""

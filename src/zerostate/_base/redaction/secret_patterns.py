@@ -171,6 +171,9 @@ def _secret_pattern(
 
 _QUOTE: Final = r"\\{0,7}+[\"']"
 _COLON: Final = rf"{_QUOTE} ?: ?"
+_QUERY_NAMES: Final = r"(?:(?<=[?&])|\A(?=\S{12,}+\Z))(?:sig|key|auth)"
+"""Names that are secrets only in a query. The attribute ``url.query`` has no ``?``."""
+
 _ESCAPED_SIGNATURE: Final = r"sig(?:(?<=&amp;sig)|(?<=\\u0026sig)|(?<=%26sig))"
 """The secret of a workflow of Teams, in HTML, in JSON or inside another URL."""
 
@@ -302,7 +305,7 @@ SECRET_PATTERNS: Final = (
         "token|sig|key|string|auth",
         # "unexpected token: x" is prose; "token=x" and '"token": x' are not.
         assignment_pattern(
-            f"token|(?<=[?&])(?:sig|key|auth)|{_ESCAPED_SIGNATURE}|{PARAMETER_NAMES}",
+            f"token|{_QUERY_NAMES}|{_ESCAPED_SIGNATURE}|{PARAMETER_NAMES}",
             needs_quote_for_colon=True,
         ),
         None,
