@@ -1,9 +1,10 @@
-"""A function whose code is replaced behaves as before, but runs through a wrapper."""
+"""A function whose code is replaced behaves as before, but runs in a block."""
 
 import asyncio
 import inspect
 import pickle
 import traceback
+from contextlib import nullcontext
 from types import CodeType
 
 import pytest
@@ -15,11 +16,11 @@ def replace(function):
     """Replace the code of `function`, and return the list that records its calls."""
     calls = []
 
-    def wrap(original):
-        calls.append(original.__name__)
-        return original
+    def new_block():
+        calls.append(function.__name__)
+        return nullcontext()
 
-    function.__code__ = wrapped_code(function.__code__, wrap)
+    function.__code__ = wrapped_code(function.__code__, new_block)
     return calls
 
 
@@ -62,12 +63,12 @@ def test_stub_shares_the_closure_and_supports_super():
 def test_function_that_is_created_from_a_stub_has_the_docstring(docstring):
     module = compile(f"def send():\n    {docstring}\n    return 'x'", "tasks", "exec")
     constants = tuple(
-        wrapped_code(each, lambda f: f) if isinstance(each, CodeType) else each
+        wrapped_code(each, nullcontext) if isinstance(each, CodeType) else each
         for each in module.co_consts
     )
     plain, replaced = {}, {}
-    exec(module, plain)  # our own source
-    exec(module.replace(co_consts=constants), replaced)  # likewise
+    exec(module, plain)
+    exec(module.replace(co_consts=constants), replaced)
 
     assert replaced["send"].__doc__ == plain["send"].__doc__
     assert replaced["send"].__qualname__ == "send"
@@ -142,7 +143,7 @@ def test_pickled_copy_of_a_stub_runs_without_zerostate():
     }
     double.__code__ = code.replace(
         co_consts=tuple(
-            pickle.loads(pickles[id(each)]) if id(each) in pickles else each  # our own data
+            pickle.loads(pickles[id(each)]) if id(each) in pickles else each
             for each in code.co_consts
         )
     )

@@ -51,7 +51,7 @@ IMPORTLIB: Final = "<frozen importlib"
 JOB_STUB: Final = "_zerostate_original"
 """The variable that identifies the code with which ``--job`` has replaced a function's."""
 
-_JOB_WRAPPERS: Final = f"{_TRACER_PATHS[0]}program{os.sep}job_functions.py"
+_GENERATOR_WRAPPERS: Final = f"{_TRACER_PATHS[0]}traced_generators.py"
 
 LAUNCHED: Final[list[str]] = []
 """The path of the installed package that ``zerostate run`` has launched, if any.
@@ -90,7 +90,8 @@ class Site:
         self.line: Final = line
         file = self.code.co_filename
         self.is_hidden: Final = (
-            file.startswith((IMPORTLIB, _JOB_WRAPPERS)) or JOB_STUB in code.co_varnames
+            file.startswith((IMPORTLIB, _GENERATOR_WRAPPERS))
+            or JOB_STUB in code.co_varnames
         )
         # Generated code, such as the methods of a dataclass, belongs to its caller.
         is_generated = file.startswith("<") and is_called

@@ -1,27 +1,33 @@
-"""Code objects that run each call of a function through a wrapper.
+"""Code objects that run each call of a function inside a context manager.
 
 A wrapper in the module's namespace would come too late: decorators and tables, such as a
 worker's list of tasks, take the function while the module is still being imported. So the
 function's code is replaced by a stub with the same signature, which creates the original
-function, wraps it and calls it.
+function and calls it.
 """
 
 import ast
 import copy
+import functools
 import inspect
 import operator
 import sys
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from types import CellType, CodeType, FunctionType
-from typing import Any, Final, TypeAlias, final
+from typing import Final, NamedTuple, TypeAlias, final
 
 from typing_extensions import override
 
 from zerostate.telemetry.profiling.stacks import JOB_STUB
 from zerostate.telemetry.runtime.hidden_frame import hide_frame
-from zerostate.telemetry.traced_generators import first_resumption
+from zerostate.telemetry.traced_generators import (
+    first_resumption,
+    wrap_async_generator,
+    wrap_generator,
+)
 
-Wrap: TypeAlias = Callable[[Callable[..., Any]], Callable[..., Any]]
+NewBlock: TypeAlias = Callable[[], AbstractContextManager[object]]
 
 # Only the names of parameters and variables are inserted, and they come from compiled code.
 # The stub has the program's globals, so it reaches ours through a constant.
@@ -32,18 +38,17 @@ def enclosing({free}):
         def {original}():
             {free}
             pass
-        try:
+        with "the hooks".{block}():
+            try:
 {body}
-        except:
-            "the hooks".hide()
-            raise
+            except:
+                "the hooks".hide()
+                raise
 """
-
-_CALL: Final = '"the hooks".wrap({original})({arguments})'
 
 # `yield from` has no asynchronous form.
 _DELEGATE: Final = """
-_zerostate_items = {call}
+_zerostate_items = "the hooks".wrap_async({original})({arguments})
 _zerostate_step = "the hooks".start(_zerostate_items)
 while True:
     try:
@@ -56,24 +61,38 @@ while True:
         _zerostate_step = _zerostate_items.athrow(_zerostate_error)
 """
 
-_BODIES: Final = {
-    0: ("", "return {call}"),
-    inspect.CO_GENERATOR: ("", "return (yield from {call})"),
-    inspect.CO_COROUTINE: ("async ", "return await {call}"),
-    inspect.CO_ASYNC_GENERATOR: ("async ", _DELEGATE),
+
+class _Kind(NamedTuple):
+    keyword: str
+    block: str
+    """A generator's block must not stay open while it is suspended, so a wrapper enters it."""
+    body: str
+
+
+_KINDS: Final = {
+    0: _Kind("", "block", "return {original}({arguments})"),
+    inspect.CO_COROUTINE: _Kind(
+        "async ", "block", "return await {original}({arguments})"
+    ),
+    inspect.CO_GENERATOR: _Kind(
+        "", "no_block", 'return (yield from "the hooks".wrap({original})({arguments}))'
+    ),
+    inspect.CO_ASYNC_GENERATOR: _Kind("async ", "no_block", _DELEGATE),
 }
-"""The keyword and the body of a stub, by the flag of the function's kind."""
+"""By the flag of the function's code."""
 
 
 @final
 class _Hooks:
     """The objects that a stub needs."""
 
-    End, Any = StopAsyncIteration, BaseException
+    End, Any, no_block = StopAsyncIteration, BaseException, nullcontext
     start = staticmethod(first_resumption)
 
-    def __init__(self, wrap: Wrap) -> None:
-        self.wrap = wrap
+    def __init__(self, new_block: NewBlock) -> None:
+        self.block = new_block
+        self.wrap = functools.partial(wrap_generator, new_block=new_block)
+        self.wrap_async = functools.partial(wrap_async_generator, new_block=new_block)
 
     @staticmethod
     def hide() -> None:
@@ -84,7 +103,8 @@ class _Hooks:
     def __reduce__(self) -> tuple[object, ...]:
         # cloudpickle sends a script's functions by value, to hosts that may lack ZeroState.
         untraced = {
-            "wrap": copy.copy,
+            **dict.fromkeys(("block", "no_block"), nullcontext),
+            **dict.fromkeys(("wrap", "wrap_async"), copy.copy),
             "hide": tuple,
             "start": operator.methodcaller("asend", None),
             "End": self.End,
@@ -93,8 +113,8 @@ class _Hooks:
         return type, ("Hooks", (), untraced)
 
 
-def wrapped_code(code: CodeType, wrap: Wrap) -> CodeType:
-    """Return a replacement for the code of a function, which calls ``wrap(function)``."""
+def wrapped_code(code: CodeType, new_block: NewBlock) -> CodeType:
+    """Return a replacement for the code of a function, which runs each call in a new block."""
     tree = ast.parse(_source(code))
     for node in ast.walk(tree):
         if hasattr(node, "lineno"):
@@ -108,7 +128,7 @@ def wrapped_code(code: CodeType, wrap: Wrap) -> CodeType:
         raise ValueError(f"cannot reproduce the closure of {code.co_qualname}")
     constants: dict[object, object] = {
         "the docstring": _docstring(code),
-        "the hooks": _Hooks(wrap),
+        "the hooks": _Hooks(new_block),
         _nested(stub): code,
     }
     return stub.replace(
@@ -119,17 +139,16 @@ def wrapped_code(code: CodeType, wrap: Wrap) -> CodeType:
 
 
 def _source(code: CodeType) -> str:
-    kind = next((flag for flag in _BODIES if code.co_flags & flag), 0)
-    keyword, body = _BODIES[kind]
+    kind = _KINDS[next((flag for flag in _KINDS if code.co_flags & flag), 0)]
     parameters, arguments = _signature(code)
-    call = _CALL.format(original=JOB_STUB, arguments=arguments)
-    lines = body.format(call=call).splitlines()
+    lines = kind.body.format(original=JOB_STUB, arguments=arguments).splitlines()
     return _STUB.format(
         free=", ".join(code.co_freevars),
         original=JOB_STUB,
-        keyword=keyword,
+        keyword=kind.keyword,
+        block=kind.block,
         parameters=parameters,
-        body="\n".join(" " * 12 + line for line in lines),
+        body="\n".join(" " * 16 + line for line in lines),
     )
 
 

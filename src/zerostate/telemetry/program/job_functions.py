@@ -18,7 +18,6 @@ from zerostate.telemetry.program.job_code import wrapped_code
 from zerostate.telemetry.program.job_spans import SeparateTrace
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
-from zerostate.telemetry.traced_generators import wrap_async_generator, wrap_generator
 
 SCOPE: Final = "zerostate.jobs"
 
@@ -162,31 +161,16 @@ class JobFunctions:
         if code in jobs:
             name = f"{module}.{_plain_name(code)}"
             try:
-                new = wrapped_code(new, functools.partial(self._traced, name))
+                new = wrapped_code(new, functools.partial(self._new_job, name))
             except (SyntaxError, ValueError) as error:
                 self._note(f"{name} is not traced as a job: {error}")
         if new is not code:
             replacements[code] = new
         return new
 
-    def _traced(self, name: str, function: Callable[..., Any]) -> Callable[..., Any]:
-        def block() -> SeparateTrace:
-            self._on_call()
-            return SeparateTrace(SCOPE, name, {"code.function.name": name})
-
-        def call(*args: Any, **kwargs: Any) -> Any:
-            with block(), HIDDEN_FRAME:
-                return function(*args, **kwargs)
-
-        async def call_async(*args: Any, **kwargs: Any) -> Any:
-            with block(), HIDDEN_FRAME:
-                return await function(*args, **kwargs)
-
-        if inspect.isgeneratorfunction(function):
-            return wrap_generator(function, block)
-        if inspect.isasyncgenfunction(function):
-            return wrap_async_generator(function, block)
-        return call_async if inspect.iscoroutinefunction(function) else call
+    def _new_job(self, name: str) -> SeparateTrace:
+        self._on_call()
+        return SeparateTrace(SCOPE, name, {"code.function.name": name})
 
 
 @final
