@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from e2e.test_run_jobs import record
 from e2e.test_run_requests import ASGI, FLASK, WSGI, trees
 
 pytestmark = pytest.mark.e2e
@@ -134,3 +135,57 @@ with contextlib.suppress(ConnectionError):
     assert database == "ConnectionError: database"
     assert plain.startswith("ConnectionError")
     assert text.count("─ SELECT") == 3
+
+
+def test_asgi_response_to_head_needs_no_body(tmp_path):
+    source = f"""
+async def app(scope, receive, send):
+    await send(dict(type="http.response.start", status=200, headers=[]))
+{ASGI.replace('"GET"', '"HEAD"')}
+asyncio.run(get("/"))
+"""
+    assert outcomes(trees(tmp_path, source)) == [""]
+
+
+def test_websocket_is_excused_only_for_the_close_code_of_its_client(tmp_path):
+    source = f"""
+class Coded(Exception):
+    def __init__(self, code): self.code = code
+async def app(scope, receive, send):
+    await receive()
+    await send(dict(type="websocket.accept"))
+    if scope["path"] == "/connected":
+        raise Coded(1006)
+    await receive()
+    error = Coded(1213 if scope["path"] == "/database" else 1001)
+    raise ExceptionGroup("tasks", [error]) if scope["path"] == "/group" else error
+{ASGI}{SESSION}
+for path in "/connected", "/database", "/group":
+    asyncio.run(connect(path))
+"""
+    assert outcomes(trees(tmp_path, source)) == ["Coded: 1006", "Coded: 1213", ""]
+
+
+def test_wsgi_span_has_the_status_that_was_sent_before_an_unusual_ending(tmp_path):
+    source = f"""
+import contextlib
+def broken():
+    yield b"a"
+    raise KeyError
+def app(environ, start_response):
+    is_handshake = "HTTP_SEC_WEBSOCKET_KEY" in environ
+    start_response("403 Forbidden" if is_handshake else "200 OK", [])
+    return [] if is_handshake else broken()
+{WSGI}
+get("/live", HTTP_SEC_WEBSOCKET_KEY="a")
+with contextlib.suppress(KeyError):
+    get("/export")
+"""
+    _, spans = record(tmp_path, {"job.py": source}, "--no-root-span", "job.py")
+
+    assert [
+        int(pair["value"]["intValue"])
+        for span in spans
+        for pair in span["attributes"]
+        if pair["key"].endswith("status_code")
+    ] == [403, 200]

@@ -153,6 +153,42 @@ def test_job_leaves_the_traceback_and_the_cached_bytecode_unchanged(tmp_path):
     assert "tasks.charge" not in plain.stderr
 
 
+def test_end_of_a_module_name_matches_only_modules_of_the_application(tmp_path):
+    files = {
+        "users/tasks.py": "",
+        "shop/tasks.py": "def send(): pass",
+        "shop/worker/__init__.py": "def handle(): pass",
+        "job.py": """
+import users.tasks, shop.tasks, shop.worker, wsgiref.headers
+shop.tasks.send(), shop.worker.handle(), wsgiref.headers.Headers().keys()
+""",
+    }
+    options = [f"--job={n}" for n in ("tasks:send", "worker:handle", "headers:keys")]
+    messages, spans = record(tmp_path, files, *options, "job.py")
+
+    assert [span["name"] for span in spans[1:]] == [
+        "shop.tasks.send",
+        "shop.worker.handle",
+    ]
+    assert [message.split()[1] for message in messages] == ["headers:keys"]
+
+
+def test_script_that_removes_the_trace_function_is_reported(tmp_path):
+    source = "import sys\nsys.settrace(None)\ndef handle(): pass"
+    messages, _ = record(tmp_path, {"job.py": source}, "--job=job:handle", "job.py")
+
+    assert messages == ["--job is ignored: the script has replaced the trace function"]
+
+
+def test_http_request_within_a_script_stays_in_its_trace(tmp_path):
+    source = """
+from opentelemetry import trace
+method = {"http.request.method": "GET"}
+trace.get_tracer("web").start_span("GET", kind=trace.SpanKind.SERVER, attributes=method).end()
+"""
+    assert run(tmp_path, {"job.py": source}).stderr.count("\nTrace ") == 1
+
+
 def test_name_that_matches_no_function_is_reported(tmp_path):
     files = {"tasks.py": TASKS, "job.py": "from tasks import charge"}
     names = ("tasks:chrage", "job:charge", "taks:charge", "os:getenv")
@@ -182,6 +218,7 @@ try:
     signal.raise_signal(signal.SIGINT)
 except KeyboardInterrupt as error:
     assert error.__traceback__.tb_next is None
+assert signal.signal(signal.SIGINT, print) is signal.default_int_handler
 """,
     "handler": """
 assert signal.signal(signal.SIGTERM, print) is signal.SIG_DFL
@@ -240,32 +277,48 @@ def test_program_with_its_own_provider_is_not_reported(setup, tmp_path):
     assert MESSAGE not in done.stderr
 
 
-def test_running_server_reports_its_repeated_function_once(tmp_path):
+@pytest.mark.parametrize(
+    ("sampler", "suggestions"),
+    [
+        ("always_on", ["--job job:refresh --job job:purge"]),
+        ("always_off", []),
+    ],
+    ids=["untraced", "sampled-out"],
+)
+def test_running_server_reports_its_repeated_function_once(
+    sampler, suggestions, tmp_path
+):
     source = """
-import os, threading
+import queue
+from opentelemetry import trace
 from zerostate.telemetry.profiling import repeated_calls
 from zerostate.telemetry.program import untraced_work
-sampled, add = threading.Semaphore(0), repeated_calls.RepeatedCalls.add
-def _add_and_release(*arguments):
+sampled, add = queue.SimpleQueue(), repeated_calls.RepeatedCalls.add
+def _add_and_notify(*arguments):
     add(*arguments)
-    sampled.release()
-repeated_calls.RepeatedCalls.add = _add_and_release
+    sampled.put(None)
+repeated_calls.RepeatedCalls.add = _add_and_notify
 untraced_work.LONG_RUN_S = untraced_work.INTERVAL_S
 def refresh():
-    sampled.acquire(), sampled.acquire()
+    sampled.get(), sampled.get()
 def purge(): pass
+def start():
+    trace.get_tracer("web").start_span("request").end()
 def main():
     for job in refresh, refresh:
         job()
-    sampled.acquire()
+    sampled.get()
+start()
 main()
 """
-    done = run(tmp_path, {"job.py": source}, "--tree", "--no-root-span", "job.py")
+    arguments = ["--tree", "--no-root-span", "job.py"]
+    done = run(tmp_path, {"job.py": source}, *arguments, OTEL_TRACES_SAMPLER=sampler)
 
     assert done.returncode == 0, done.stderr
-    assert re.findall("outside any request or job; .*, add (.*)", done.stderr) == [
-        "--job job:refresh --job job:purge"
-    ]
+    assert (
+        re.findall("outside any request or job; .*, add (.*)", done.stderr)
+        == suggestions
+    )
 
 
 def test_exception_that_a_worker_logs_after_its_job_belongs_to_that_job(tmp_path):

@@ -367,6 +367,30 @@ def test_span_ends_when_its_response_is_exhausted_closed_or_dropped_or_with_its_
     assert done.stdout.split() == ["1", "1", "2", "2", "3", "4"], done.stderr
 
 
+def test_call_has_the_waits_for_its_body_but_not_the_time_between(url, tmp_path):
+    body = """
+    response = await call("/slow")
+    idle()
+    await read(response)
+    await finish()
+    """
+    _, calls = traced(tmp_path, url, program("httpx", body))
+
+    [call] = calls["job.py"]
+    assert MIN_WAIT_S <= call.duration_s < IDLE_S
+
+
+def test_response_that_has_been_read_can_be_pickled(url, tmp_path):
+    body = """
+    import pickle
+    await read(response := await call("/slow"))
+    print(pickle.loads(pickle.dumps(response)).status)
+    """
+    done, _ = traced(tmp_path, url, program("urllib", body))
+
+    assert (done.stdout.split()[-1], done.stderr) == ("200", "")
+
+
 def test_ignored_http_error_ends_at_the_next_call_without_garbage_collection(
     url, tmp_path
 ):

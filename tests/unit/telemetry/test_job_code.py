@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import pickle
 import traceback
+import types
 from contextlib import nullcontext
 from types import CodeType
 
@@ -84,6 +85,21 @@ def test_stub_is_absent_from_a_traceback():
         fail()
 
     assert [frame.name for frame in traceback.extract_tb(raised.tb)[1:]] == ["fail"]
+
+
+def test_stub_of_a_generator_based_coroutine_delegates_and_hides_its_frames():
+    async def fail():
+        raise KeyError
+
+    def delegate():
+        yield from fail()
+
+    replace(delegate)
+    with pytest.raises(KeyError) as raised:
+        next(types.coroutine(delegate)())
+
+    names = [frame.name for frame in traceback.extract_tb(raised.tb)[1:]]
+    assert names == ["delegate", "fail"]
 
 
 def test_stub_of_a_generator_forwards_values_exceptions_and_the_result():

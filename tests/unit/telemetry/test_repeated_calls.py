@@ -58,6 +58,20 @@ def test_call_that_is_missing_from_some_samples_is_not_repeated():
     assert calls.functions() == []
 
 
+def test_calls_during_an_import_are_not_repeated_work():
+    importing = eval(
+        compile("sys._getframe()", "<frozen importlib._bootstrap>", "eval")
+    )
+    calls = RepeatedCalls()
+
+    def load():
+        calls.add([[importing, sys._getframe()]], 1)
+
+    load(), load(), calls.add([], 1)
+
+    assert calls.functions() == []
+
+
 def test_stacks_of_threads_and_tasks_in_a_traced_span_are_omitted():
     recognise(*ROLES)
     span, owners = trace.NonRecordingSpan(trace.INVALID_SPAN_CONTEXT), []

@@ -119,12 +119,16 @@ def start(isolation: AbstractContextManager[object]) -> None:
             own_providers.apply_config_file()
         except ConfigError as error:
             note(str(error))
-        _watch_for_untraced_work(program, settings, telemetry, root, exits)
-        _trace_job_functions(program, settings, root, exits)
+        watch = _watch_for_untraced_work(program, settings, telemetry, root, exits)
+        _trace_job_functions(program, settings, root, exits, watch)
 
 
 def _trace_job_functions(
-    program: Program, settings: RunSettings, root: RootSpan, exits: Exits
+    program: Program,
+    settings: RunSettings,
+    root: RootSpan,
+    exits: Exits,
+    watch: UntracedWork | None,
 ) -> None:
     if not settings.jobs:
         return
@@ -133,6 +137,9 @@ def _trace_job_functions(
     def before_job() -> None:
         WATCH.is_traced = True
         root.release()
+        # What remains outside the jobs is usually the wait for the next one.
+        if watch is not None:
+            watch.cancel()
 
     names = [job_functions.JobName(*name) for name in settings.jobs]
     jobs = job_functions.JobFunctions(names, note, before_job)
@@ -140,9 +147,9 @@ def _trace_job_functions(
     pid = os.getpid()
 
     def report_missing(_is_stopped: bool) -> None:
-        # A child, such as a server's worker, may have imported the module.
-        has_had_children = os.times().children_user > 0
-        if not settings.is_child and os.getpid() == pid and not has_had_children:
+        # Only the workers of a server may have imported a module that is named in part.
+        has_workers = program.is_server and os.times().children_user > 0
+        if not settings.is_child and os.getpid() == pid and not has_workers:
             jobs.report_missing()
 
     exits.reports.append(report_missing)
@@ -154,26 +161,26 @@ def _watch_for_untraced_work(
     telemetry: TelemetryHandle,
     root: RootSpan,
     exits: Exits,
-) -> None:
+) -> UntracedWork | None:
     provider = telemetry.provider
     is_one_job = settings.root_span or run_file.VARIABLE in os.environ
     is_part = settings.is_child and root.is_parent
-    is_prompt = program.name == "python"
-    if is_one_job or is_part or is_prompt or program.service in TEST_RUNNERS:
-        return
-    if isinstance(provider, RecorderProvider):
-        watch = UntracedWork(
-            # The jobs of a script may all be in its children.
-            "" if settings.jobs else program.name,
-            root,
-            provider.open_spans,
-            lambda: telemetry.stats().sampled_out > 0,
-            note,
-        )
-        watch.start()
-        exits.reports.append(watch.finish)
-        own_providers.when_spans_are_observed(watch.cancel)
-        install_listeners.append(watch.cancel)
+    is_tool = program.name == "python" or program.service in TEST_RUNNERS
+    if is_one_job or is_part or is_tool or not isinstance(provider, RecorderProvider):
+        return None
+    watch = UntracedWork(
+        # The jobs of a script may all be in its children.
+        "" if settings.jobs else program.name,
+        root,
+        provider.open_spans,
+        lambda: telemetry.stats().sampled_out > 0,
+        note,
+    )
+    watch.start()
+    exits.reports.append(watch.finish)
+    own_providers.when_spans_are_observed(watch.cancel)
+    install_listeners.append(watch.cancel)
+    return watch
 
 
 def _describe_package(program: Program) -> None:

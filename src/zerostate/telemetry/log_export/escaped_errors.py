@@ -14,7 +14,7 @@ from opentelemetry.trace import SpanContext, get_current_span
 class _Escape:
     """The note on an exception, stored as the trace function of the frame that raised it.
 
-    That frame has ended, and lasts as long as the exception. An attribute of the exception
+    That frame lasts as long as the exception. An attribute of the exception
     would be pickled with it, and a reference would keep the program's variables alive.
     """
 
@@ -23,13 +23,17 @@ class _Escape:
     def __init__(self, error: BaseException, span: SpanContext) -> None:
         self.error_id, self.span = id(error), span
 
+    def __bool__(self) -> bool:
+        return False  # a debugger may replace it
+
     def __call__(self, *_event: object) -> None:
         """Trace nothing."""
 
 
 def note_escaped(error: BaseException, span: SpanContext) -> None:
     """Remember that `error` has left `span`."""
-    if frame := _raising_frame(error):
+    # The frame may still be running, with the trace function of a debugger.
+    if (frame := _raising_frame(error)) and not frame.f_trace:
         frame.f_trace = _Escape(error, span)
 
 

@@ -6,7 +6,9 @@ from types import FrameType
 from typing import Final, NamedTuple, final
 
 from zerostate.telemetry.profiling.call_sites import invocation_of
+from zerostate.telemetry.profiling.known_frames import role_of
 from zerostate.telemetry.profiling.stacks import IMPORTLIB, site_of
+from zerostate.telemetry.runtime.private_frames import Role
 
 MIN_CALLS: Final = 2
 MIN_TIME_S: Final = 1.0
@@ -40,7 +42,7 @@ class RepeatedCalls:
         for frames in stacks:
             own = {invocation_of(f): found for f in frames if (found := _function(f))}
             running |= own
-            if not any(f.f_code.co_filename.startswith(IMPORTLIB) for f in frames):
+            if own and _is_work(frames):
                 paths.add(tuple(own.values()))
         for invocation, function in (self._running | running).items():
             absent = self._absent.setdefault(function, set())
@@ -62,6 +64,12 @@ class RepeatedCalls:
                 time_s[function] = time_s.get(function, 0) + path_s
         busy = [function for function in time_s if time_s[function] >= MIN_TIME_S]
         return sorted(busy, key=time_s.__getitem__, reverse=True)
+
+
+def _is_work(frames: Sequence[FrameType]) -> bool:
+    """Return False for an import, and for a wait for another thread, as in `Queue.get`."""
+    is_import = any(each.f_code.co_filename.startswith(IMPORTLIB) for each in frames)
+    return not is_import and role_of(frames[-1].f_code) is not Role.JOIN
 
 
 def _function(frame: FrameType) -> Function | None:

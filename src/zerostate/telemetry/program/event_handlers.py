@@ -85,10 +85,16 @@ class _Event:
         if self._is_connect and kind is TypeError and _is_within_socketio(frames):
             # It tries both signatures of this handler, which has not run yet.
             self._block.discard()
-        elif self._is_connect and kind and kind.__name__ == "ConnectionRefusedError":
-            self._block.__exit__(None, None, None)  # the way to reject a client
+        elif self._is_connect and _is_rejection(error):
+            self._block.__exit__(None, None, None)
         else:
             self._block.__exit__(kind, error, frames)
+
+
+def _is_rejection(error: BaseException | None) -> bool:
+    """Return whether a handler has refused its client. A socket's error has a number."""
+    is_named = type(error).__name__ == "ConnectionRefusedError"
+    return is_named and not isinstance(getattr(error, "errno", None), int)
 
 
 def _handler_name(server: Any, event: Any, namespace: Any) -> str:

@@ -94,6 +94,11 @@ class Body(Rows):
         # A body that is never read must not be reported as a call that hangs.
         span.origin.open_spans.pop(span, None)
 
+    @override
+    def __reduce__(self) -> tuple[type[None], tuple[()]]:
+        # A pickle or a deep copy of the response has no span.
+        return type(None), ()
+
     def start_read(self) -> bool:
         """Start to time a read; return False within another read, or after the end."""
         end_ns = self.ends_ns.pop(self.span, None)

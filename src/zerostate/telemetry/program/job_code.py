@@ -98,6 +98,10 @@ class _Hooks:
     def hide() -> None:
         if error := sys.exception():
             hide_frame(error)
+            # The wrapper of a generator follows the stub.
+            rest = error.__traceback__
+            if rest and rest.tb_frame.f_globals is wrap_generator.__globals__:
+                hide_frame(error)
 
     @override
     def __reduce__(self) -> tuple[object, ...]:
@@ -129,13 +133,20 @@ def wrapped_code(code: CodeType, new_block: NewBlock) -> CodeType:
     constants: dict[object, object] = {
         "the docstring": _docstring(code),
         "the hooks": _Hooks(new_block),
-        _nested(stub): code,
+        _nested(stub): _delegating(code),
     }
     return stub.replace(
         co_name=code.co_name,
         co_qualname=code.co_qualname,
         co_consts=tuple(constants.get(each, each) for each in stub.co_consts),
     )
+
+
+def _delegating(code: CodeType) -> CodeType:
+    """Let a generator delegate to coroutines; `types.coroutine` would mark only the stub."""
+    if not code.co_flags & inspect.CO_GENERATOR:
+        return code
+    return code.replace(co_flags=code.co_flags | inspect.CO_ITERABLE_COROUTINE)
 
 
 def _source(code: CodeType) -> str:

@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from importlib.machinery import PathFinder, SourceFileLoader, SourcelessFileLoader
+from operator import itemgetter
 from pathlib import PurePath
 from types import CodeType, FrameType, FunctionType
 from typing import Any, Final, NamedTuple, final
@@ -34,7 +35,8 @@ class JobName(NamedTuple):
         if module == self.module:
             return True
         parts = tuple(self.module.split("."))
-        is_suffix = PurePath(file.removesuffix(".py")).parts[-len(parts) :] == parts
+        path = PurePath(file.removesuffix(".py").removesuffix("__init__"))
+        is_suffix = path.parts[-len(parts) :] == parts
         return is_suffix and is_application_file(file)
 
 
@@ -53,8 +55,10 @@ class JobFunctions:
         on_call: Callable[[], None],
     ) -> None:
         self._names, self._note, self._on_call = names, note, on_call
-        self._unseen = set(names)
+        self._unfound = dict.fromkeys(names, "")
+        """Why each function has not been found yet; empty until a module matches."""
         self._main_modules: set[str] = set()
+        self._script: _Script | None = None
 
     def install(self, script: str, main_module: str) -> None:
         """Observe the program, which is `script` or else `main_module`, and its imports."""
@@ -66,16 +70,20 @@ class JobFunctions:
             self._observe_loader(loader)
         when_imported("runpy", self._observe_runpy)
         if not main_module:
-            self._observe_script(script)
+            self._script = self._observe_script(script)
 
     def report_missing(self) -> None:
-        """Report each name whose module was not loaded, and does not exist."""
-        for name in sorted(self._unseen):
-            if not _has_source(name.module):
+        """Report each function that was not found, unless a child may have imported it."""
+        for name, reason in list(self._unfound.items()):
+            if reason:
+                self._reject(name, reason)
+            elif not _has_source(name.module):
                 self._reject(name, f"no Python module {name.module} has been imported")
+        if self._script is not None and self._script.is_interrupted():
+            self._note("--job is ignored: the script has replaced the trace function")
 
     def _reject(self, name: JobName, reason: str) -> None:
-        self._unseen.discard(name)
+        self._unfound.pop(name, None)
         self._note(f"--job {name.module}:{name.function} is ignored: {reason}")
 
     def _observe_loader(self, loader: Any) -> None:
@@ -127,19 +135,23 @@ class JobFunctions:
         file = code.co_filename
         if module == "__main__":
             file = os.path.abspath(file)  # noqa: PTH100  # as the interpreter does
-        jobs: dict[CodeType, CodeType] = {}
+        jobs: set[CodeType] = set()
         for name in self._names:
             is_main = name.module == "__main__" and module in self._main_modules
             if is_main or name.is_in(module, file):
                 found = _find(name.function, code)
-                if not found and name in self._unseen:
-                    self._reject(name, _absence(name, code))
-                self._unseen.discard(name)
-                jobs |= dict.fromkeys(found, code)
+                jobs.update(found)
+                if found:
+                    self._unfound.pop(name, None)
+                elif name in self._unfound:
+                    self._unfound[name] = _absence(name, code)
+                    # Otherwise a later module may end in the same name.
+                    if module in {name.module, "__main__", *self._main_modules}:
+                        self._reject(name, self._unfound[name])
         replacements: dict[CodeType, CodeType] = {}
         if jobs:
             prefix = PurePath(file).stem if module == "__main__" else module
-            self._replace(code, set(jobs), prefix, replacements)
+            self._replace(code, jobs, prefix, replacements)
         return replacements
 
     def _replace(
@@ -183,40 +195,47 @@ class _Script:
 
     def __init__(self, replace: Callable[[CodeType], dict[CodeType, CodeType]]) -> None:
         self._replace = replace
-        self._pending: dict[CodeType, dict[CodeType, CodeType]] = {}
-        """The replacements within each top-level definition."""
-        self._trace = self._await_script
+        self._pending: list[tuple[int, dict[CodeType, CodeType]]] = []
+        """The last line of each top-level definition, and the replacements within it."""
+        self._trace: Any = self._await_script
         sys.settrace(self._trace)
 
     def stop(self) -> None:
         if sys.gettrace() is self._trace:
             sys.settrace(None)
 
+    def is_interrupted(self) -> bool:
+        """Return whether the script has ended unobserved, before a replacement."""
+        return bool(self._pending) and sys.gettrace() is not self._trace
+
     def _await_script(self, frame: FrameType, _event: str, _argument: object) -> Any:
-        if frame.f_code.co_name != "<module>" or self._pending:
-            return None
         # A script has no spec, unlike the modules that start-up still imports.
-        if frame.f_globals.get("__spec__") or "__file__" not in frame.f_globals:
+        variables = frame.f_globals
+        is_script = "__file__" in variables and not variables.get("__spec__")
+        if not is_script or frame.f_code.co_name != "<module>":
             return None
         replacements = self._replace(frame.f_code)
-        for top in _children(frame.f_code):
-            if top in replacements:
-                within = (top, *_descendants(top))
-                self._pending[top] = {
-                    old: replacements[old] for old in within if old in replacements
-                }
+        for top in filter(replacements.__contains__, _children(frame.f_code)):
+            within = filter(replacements.__contains__, (top, *_descendants(top)))
+            last_line = max(line or 0 for *_, line in top.co_lines())
+            self._pending.append(
+                (last_line, {old: replacements[old] for old in within})
+            )
+        self._pending.sort(key=itemgetter(0))
         if not self._pending:
             self.stop()
             return None
+        # The fastest way to ignore all other frames: none has an attribute named "call".
+        self._trace = getattr
+        sys.settrace(self._trace)
         return self._follow_script
 
     def _follow_script(self, frame: FrameType, event: str, _argument: object) -> Any:
-        for top in list(self._pending):
-            last_line = max(line or 0 for *_, line in top.co_lines())
-            if event == "return" or frame.f_lineno > last_line:
-                for old, new in self._pending.pop(top).items():
-                    _replace_code(old, new)
-        if self._pending:
+        pending = self._pending
+        while pending and (event == "return" or frame.f_lineno > pending[0][0]):
+            for old, new in pending.pop(0)[1].items():
+                _replace_code(old, new)
+        if pending:
             return self._follow_script
         frame.f_trace = None
         self.stop()
@@ -235,8 +254,9 @@ def _plain_name(code: CodeType) -> str:
 
 
 def _is_named_function(code: CodeType) -> bool:
-    """Return False for a module, a class, a lambda or a comprehension."""
-    return bool(code.co_flags & inspect.CO_OPTIMIZED) and code.co_name.isidentifier()
+    """Return False for a module, a class, a lambda, a comprehension or annotations."""
+    is_named = code.co_name.isidentifier() and code.co_name != "__annotate__"
+    return is_named and bool(code.co_flags & inspect.CO_OPTIMIZED)
 
 
 def _children(code: CodeType) -> list[CodeType]:

@@ -84,7 +84,7 @@ class UntracedWork:
         self._start_thread()
 
     def cancel(self) -> None:
-        """Report nothing, because the program traces work that this process cannot see."""
+        """Report nothing, because the program's work is traced by other means."""
         self._is_settled[0] = 1
 
     def finish(self, is_stopped: bool) -> None:  # noqa: FBT001  # a callback
@@ -96,7 +96,7 @@ class UntracedWork:
             self._thread.join(_STOP_TIMEOUT_S)
         is_long = is_stopped and monotonic() - self._started_s >= MIN_RUN_S
         if is_long or not self._root.is_parent:
-            self._report(needs_function=False)
+            self._conclude(needs_function=False)
 
     def _start_thread(self) -> None:
         if self._pid == os.getpid() or self._is_settled[0]:
@@ -118,7 +118,7 @@ class UntracedWork:
             before_s = thread_time()
             self._sample()
             if (age_s := monotonic() - self._started_s) >= LONG_RUN_S:
-                self._report(needs_function=age_s < UNEXPLAINED_RUN_S)
+                self._conclude(needs_function=age_s < UNEXPLAINED_RUN_S)
             cost_s = thread_time() - before_s
             interval_s = min(LONG_RUN_S, max(INTERVAL_S, cost_s / CPU_BUDGET_RATIO))
 
@@ -139,7 +139,8 @@ class UntracedWork:
         with suppress(Exception):
             self._calls.add(untraced_stacks(owners.values(), traced), INTERVAL_S)
 
-    def _report(self, *, needs_function: bool) -> None:
+    def _conclude(self, *, needs_function: bool) -> None:
+        """Release the root span of a worker whose jobs are traced, and report other work."""
         if self._root.has_served:
             self._root.release()
         functions = self._calls.functions()

@@ -27,7 +27,9 @@ _BODY_MESSAGES: Final = frozenset(
         "websocket.http.response.body",
     }
 )
-_CLOSE_CODES: Final = range(1000, 5000)
+_ABNORMAL_CLOSURE: Final = 1006
+"""The close code that frameworks report if they cannot send."""
+
 _WITHOUT_BODY: Final = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
 
 
@@ -71,6 +73,7 @@ class _Request(Request):
     _is_complete = False
     _sent_bytes = 0
     _has_client_left = False
+    _close_code: object = _ABNORMAL_CLOSURE
     _rejection: type[OSError] | None = None
     """What the server has raised for a message to a client that had left."""
 
@@ -89,6 +92,7 @@ class _Request(Request):
             raise
         if message.get("type") in {"http.disconnect", "websocket.disconnect"}:
             self._has_client_left = True
+            self._close_code = message.get("code")
         return message
 
     async def send(self, message: _Message) -> None:
@@ -159,9 +163,11 @@ class _Request(Request):
         """Return whether `error` only reports that the client has closed a WebSocket."""
         if not (self.is_session and self._has_client_left):
             return False
-        # The exceptions of frameworks carry the close code.
-        code = getattr(error, "code", None)
-        is_close_code = isinstance(code, int) and code in _CLOSE_CODES
+        if isinstance(error, BaseExceptionGroup):
+            return all(map(self._is_disconnect, error.exceptions))
+        # The exceptions of frameworks store the close code. A property could raise.
+        code = vars(error).get("code")
+        is_close_code = isinstance(code, int) and code == self._close_code
         return is_close_code or type(error) is self._rejection
 
     def _omission(self) -> str:
