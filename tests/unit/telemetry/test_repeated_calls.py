@@ -52,8 +52,9 @@ def test_short_calls_are_not_repeated_work():
 def test_call_that_is_missing_from_some_samples_is_not_repeated():
     calls, frames = RepeatedCalls(), [sys._getframe()]
     for _ in range(3):
-        calls.add([frames], 1)
-        calls.add([], 1)
+        assert calls.add([frames], 1)
+        assert not calls.add([frames], 1)
+        assert calls.add([], 1)
 
     assert calls.functions() == []
 

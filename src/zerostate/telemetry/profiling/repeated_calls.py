@@ -35,8 +35,12 @@ class RepeatedCalls:
         """Up to `MIN_CALLS` earlier invocations of each function, which have not reappeared."""
         self._time_s: dict[tuple[Function, ...], float] = {}
 
-    def add(self, stacks: Iterable[Sequence[FrameType]], elapsed_s: float) -> None:
-        """Add one sample of all stacks, each of which starts with its outermost frame."""
+    def add(self, stacks: Iterable[Sequence[FrameType]], elapsed_s: float) -> bool:
+        """Add one sample of all stacks, each of which starts with its outermost frame.
+
+        Returns:
+            Whether a call has started or ended since the previous sample.
+        """
         running: dict[int, Function] = {}
         paths = set()
         for frames in stacks:
@@ -50,10 +54,12 @@ class RepeatedCalls:
                 absent.discard(invocation)  # it was only inside a span for a while
             elif len(absent) < MIN_CALLS:
                 absent.add(invocation)
+        has_changed = running.keys() != self._running.keys()
         self._running = running
         for path in paths:
             if path in self._time_s or len(self._time_s) < MAX_PATHS:
                 self._time_s[path] = self._time_s.get(path, 0) + elapsed_s
+        return has_changed
 
     def functions(self) -> list[Function]:
         """Return the outermost repeated function of each stack, the busiest first."""

@@ -30,6 +30,10 @@ WINDOW_S: Final = 120.0
 """Time for which samples are added up, so that rare, short calls never amount to work."""
 
 INTERVAL_S: Final = 0.25
+MAX_QUIET_INTERVAL_S: Final = 2.0
+QUIET_RATIO: Final = 0.2
+"""The interval between samples grows to this share of the time for which nothing has changed."""
+
 CPU_BUDGET_RATIO: Final = 0.001
 """Share of one core that the samples may use; their interval grows to meet it."""
 
@@ -109,6 +113,7 @@ class UntracedWork:
     def _watch(self) -> None:
         jitter = Random()  # noqa: S311  # not a secret
         interval_s, window_end_s = INTERVAL_S, monotonic() + WINDOW_S
+        changed_s = monotonic()
         # A fixed interval could follow the rhythm of the program.
         while not self._stop.wait(interval_s * jitter.uniform(0.5, 1.5)):
             if self._is_settled[0]:
@@ -116,16 +121,20 @@ class UntracedWork:
             if monotonic() > window_end_s:
                 self._calls, window_end_s = RepeatedCalls(), monotonic() + WINDOW_S
             before_s = thread_time()
-            self._sample()
+            if self._sample():
+                changed_s = monotonic()
             if (age_s := monotonic() - self._started_s) >= LONG_RUN_S:
                 self._conclude(needs_function=age_s < UNEXPLAINED_RUN_S)
             cost_s = thread_time() - before_s
-            interval_s = min(LONG_RUN_S, max(INTERVAL_S, cost_s / CPU_BUDGET_RATIO))
+            quiet_s = min(MAX_QUIET_INTERVAL_S, (monotonic() - changed_s) * QUIET_RATIO)
+            affordable_s = min(LONG_RUN_S, cost_s / CPU_BUDGET_RATIO)
+            interval_s = max(INTERVAL_S, quiet_s, affordable_s)
 
-    def _sample(self) -> None:
+    def _sample(self) -> bool:
+        """Return whether an untraced call has started or ended."""
         # Without the stack sampler, or with greenlets, the spans of threads are unknown.
         if self._open_spans.current_owner is None or native.green_library():
-            return
+            return False
         owners = self._open_spans.owners.copy()
         # A query or a call that is in no request or job is itself untraced work.
         root_id = self._root.span_id
@@ -137,7 +146,8 @@ class UntracedWork:
         }
         # The program's threads may change what is being read.
         with suppress(Exception):
-            self._calls.add(untraced_stacks(owners.values(), traced), INTERVAL_S)
+            return self._calls.add(untraced_stacks(owners.values(), traced), INTERVAL_S)
+        return False
 
     def _conclude(self, *, needs_function: bool) -> None:
         """Release the root span of a worker whose jobs are traced, and report other work."""
