@@ -230,7 +230,7 @@ signal.raise_signal(signal.SIGTERM)
 
 @needs_signals
 @pytest.mark.parametrize("ending", [*STOPPED, "complete"])
-def test_script_that_is_told_to_stop_is_no_successful_job(ending, tmp_path):
+def test_script_that_handles_a_stop_signal_is_no_successful_job(ending, tmp_path):
     source = f"{NO_WAIT}import signal\n{STOPPED.get(ending, '')}"
     done = run(tmp_path, {"job.py": source})
     _, [root] = record(tmp_path, {}, "job.py")

@@ -48,7 +48,7 @@ class Exits:
         )
         self._collect_metrics = collect_metrics
         self.reports: list[Callable[[bool], None]] = []
-        """Last messages, each of which is told whether a signal has stopped the process."""
+        """Callbacks for messages at exit, whose argument is whether a signal has stopped it."""
         atexit.register(self._exit)
         processes.before_termination(self._terminate)
         processes.before_immediate_exit(self._exit_immediately)

@@ -170,7 +170,7 @@ def _adapt_streamlit(script_runner: Any) -> None:
 
         with SeparateTrace(SCOPE, "run page", {}, SpanKind.SERVER) as span:
             result = execute(run_page, ctx)
-            # Only the script tells which page it is, if it uses `st.navigation`.
+            # With `st.navigation`, the page is known only after the script has run.
             with suppress(AttributeError, KeyError, TypeError):
                 span.update_name(f"run {_page_name(ctx)}")
             return result

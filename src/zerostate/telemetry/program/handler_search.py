@@ -1,6 +1,6 @@
 """The other handlers in the file of a known one.
 
-Stack samples find only slow functions. A handler that fails at once needs a trace too.
+Stack samples find only slow functions. A handler that fails immediately needs a trace too.
 """
 
 import ast

@@ -30,7 +30,7 @@ from zerostate.telemetry.traced_generators import (
 NewBlock: TypeAlias = Callable[[], AbstractContextManager[object]]
 
 # Only the names of parameters and variables are inserted, and they come from compiled code.
-# The stub has the program's globals, so it reaches ours through a constant.
+# The stub has the program's globals, so it reaches its hooks through a constant.
 _STUB: Final = """
 def enclosing({free}):
     {keyword}def stub({parameters}):

@@ -52,7 +52,7 @@ class UntracedWork:
 
     Args:
         program: The name of a script that may be reported without samples, or nothing.
-        is_sampled_out: Whether some spans have not been recorded. A sample cannot tell
+        is_sampled_out: Whether some spans have not been recorded. A sample cannot distinguish
             their work from untraced work.
     """
 
@@ -92,7 +92,7 @@ class UntracedWork:
         self._is_settled[0] = 1
 
     def finish(self, is_stopped: bool) -> None:  # noqa: FBT001  # a callback
-        """Stop watching at exit; `is_stopped` is whether a signal has asked for it."""
+        """Stop watching at exit; `is_stopped` is whether a signal has caused it."""
         if self._pid != os.getpid():
             return
         self._stop.set()

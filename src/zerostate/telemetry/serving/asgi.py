@@ -171,7 +171,7 @@ class _Request(Request):
         return is_close_code or type(error) is self._rejection
 
     def _omission(self) -> str:
-        """Return what a client that is still waiting has not received, if anything."""
+        """Describe the part of the response that a waiting client lacks, if any."""
         if self._has_client_left:
             return ""
         if self._start is None:
