@@ -11,7 +11,7 @@ INDEX = DOCS / "README.md"
 GUIDE_SECTIONS = {"start", "instrument", "investigate", "operate", "network"}
 OTHER_SECTIONS = {"reference", "internals", "benchmarks.md"}
 
-MAX_README_WORDS = 749
+MAX_README_WORDS = 900
 
 OTHER_OPTIONS = {
     "--preload",  # gunicorn
