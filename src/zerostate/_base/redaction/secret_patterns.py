@@ -171,8 +171,15 @@ def _secret_pattern(
 
 _QUOTE: Final = r"\\{0,7}+[\"']"
 _COLON: Final = rf"{_QUOTE} ?: ?"
-_QUERY_NAMES: Final = r"(?:(?<=[?&])|\A(?=\S{12,}+\Z))(?:sig|key|auth)"
-"""Names that are secrets only in a query. The attribute ``url.query`` has no ``?``."""
+_QUERY_NAMES: Final = (
+    r"(?:(?<=[?&])|\A(?=\S{12,}+\Z))(?:sig|key|auth)"
+    r"|(?<![\w.-])(?:sig|key|auth)(?==[^\s&]{8,256}+&\w{1,64}+=)"
+)
+"""Names that are secrets only in a query.
+
+A query may lack its ``?``, as in the attribute ``url.query``. It must then be the entire string,
+or have a further parameter.
+"""
 
 _ESCAPED_SIGNATURE: Final = r"sig(?:(?<=&amp;sig)|(?<=\\u0026sig)|(?<=%26sig))"
 """The secret of a workflow of Teams, in HTML, in JSON or inside another URL."""

@@ -215,3 +215,17 @@ def test_time_is_linear_in_the_length_of_adversarial_text(piece):
 
     # Quadratic time would give a ratio of 100.
     assert cost_s(20_000) < 30 * min(cost_s(2_000), cost_s(2_000)) + 0.05
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("key=Qz12345678", "key=[redacted]"),
+        ("key=user:1234 missed the cache", "key=user:1234 missed the cache"),
+        ("sort.key=created_at&page=2", "sort.key=created_at&page=2"),
+    ],
+)
+def test_key_is_a_secret_at_the_start_of_a_query_without_a_question_mark(
+    text, expected
+):
+    assert build_sanitiser(SanitiseConfig())("url.query", text) == expected
