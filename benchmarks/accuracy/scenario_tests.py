@@ -13,7 +13,7 @@ from zerostate.stack.incidents.evaluator import Evaluator
 _TESTS = Path(__file__).parents[2] / "tests" / "unit"
 _PATHS = (
     "trace_analysis/incidents",
-    "trace_analysis/requests/senders/test_outages.py",
+    "trace_analysis/reading/test_outages.py",
     "stack/incidents",
     "stack/alerts/test_held_notifications.py",
     "stack/alerts/test_transitions.py",

@@ -20,7 +20,7 @@ from zerostate.telemetry.export import SpanLedger
 from zerostate.telemetry.profiling import StackSampler
 from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
 from zerostate.telemetry.sampling import AlwaysOn
-from zerostate.trace_analysis.profiles import decode_profile
+from zerostate.trace_analysis.timing.profiles import decode_profile
 
 MAX_ERROR_RATIO = 0.1
 

@@ -18,7 +18,7 @@ from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql import parse
 from zerostate.stack.triage.store import TriageStore
-from zerostate.trace_analysis import profiles
+from zerostate.trace_analysis.timing import profiles
 
 _AFFECTED = FAULT[::2]
 

@@ -7,8 +7,8 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.stack.selection.request_conditions import rejected
 from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.traceql import parse
-from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.requests.roles import rejection
+from zerostate.trace_analysis.reading.roles import rejection
+from zerostate.trace_analysis.reading.tables import conventions as keys
 
 _STATUSES = [
     *product(keys.HTTP_STATUS, (200, 399, 400, "404", 408, 429, 499, 500)),

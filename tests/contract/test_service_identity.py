@@ -12,7 +12,7 @@ from kit.stack.spans import T0_NS
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.pipelines import Pipelines, parse_configuration
 from zerostate.stack.selection.trace_sample import Window, condition_of
-from zerostate.trace_analysis.service_names import spelling_condition
+from zerostate.trace_analysis.reading.service_names import spelling_condition
 
 _PAGE = Path(__file__).parents[2] / "docs/reference/requests.md"
 _RANGE = {"start": T0_NS, "end": T0_NS + 900 * 10**9}

@@ -19,7 +19,7 @@ from zerostate.stack.store.capabilities import period_sample
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
-from zerostate.trace_analysis.incidents.measure.spans import Shape
+from zerostate.trace_analysis.reading.shape import Shape
 from zerostate.units import NS_PER_S
 
 _MINUTE = T0_NS // MINUTE_NS

@@ -5,9 +5,10 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zerostate.trace_analysis.clock_skew import TimedSpan, clock_offsets, parents_first
-from zerostate.trace_analysis.critical_path import critical_path, time_on_path
-from zerostate.trace_analysis.unfinished import unfinished_spans
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan, parents_first
+from zerostate.trace_analysis.timing.clock_skew import clock_offsets
+from zerostate.trace_analysis.timing.critical_path import critical_path, time_on_path
+from zerostate.trace_analysis.timing.unfinished import unfinished_spans
 from zerostate.units import NS_PER_MS
 
 _times = st.integers(0, 40).map(lambda ms: ms * NS_PER_MS)

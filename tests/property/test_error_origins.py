@@ -10,13 +10,9 @@ from zerostate.stack.error_groups.location import locate
 from zerostate.stack.otlp import Event, SpanKind, StatusCode
 from zerostate.stack.store import SpanOutline
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
-from zerostate.trace_analysis.incidents.measure.spans import (
-    Origin,
-    Shape,
-    SpanRecord,
-    Spans,
-    keys_of,
-)
+from zerostate.trace_analysis.reading.columns.spans import SpanRecord, Spans, keys_of
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.shape import Shape
 
 QUERIES = st.tuples(
     st.sampled_from(["primary", "replica"]),

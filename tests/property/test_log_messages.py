@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given, seed
 from hypothesis import strategies as st
 
-from zerostate.trace_analysis.log_messages import Message, message_of
+from zerostate.trace_analysis.reading.log_messages import Message, message_of
 
 _PIECES = (
     "{",

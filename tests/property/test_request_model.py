@@ -4,17 +4,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zerostate.trace_analysis.clock_skew import TimedSpan
-from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
-from zerostate.trace_analysis.incidents.measure.spans import (
-    Origin,
-    Shape,
-    SpanRecord,
-    Spans,
+from zerostate.trace_analysis.reading.columns.requests import RequestColumns
+from zerostate.trace_analysis.reading.columns.spans import SpanRecord, Spans
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.requests import (
+    AnalysedSpan,
+    Outcome,
+    TraceRequests,
 )
-from zerostate.trace_analysis.requests.model import AnalysedSpan, Outcome, TraceRequests
-from zerostate.trace_analysis.requests.senders.standard_form import SpanFacts
-from zerostate.trace_analysis.span_kind import Kind
+from zerostate.trace_analysis.reading.shape import Shape
+from zerostate.trace_analysis.reading.span_kind import Kind
+from zerostate.trace_analysis.reading.standard_form import SpanFacts
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
 
 pytestmark = pytest.mark.property
 

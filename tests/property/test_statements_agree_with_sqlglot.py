@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from sqlglot import exp
 
 from zerostate.stack.store.capabilities.statement_values import without_values
-from zerostate.trace_analysis.statements.reader import statement_of
+from zerostate.trace_analysis.reading.statements.reader import statement_of
 
 SYSTEMS = {"postgres": "postgresql", "mysql": "mysql", "tsql": "mssql"}
 SECRET = "Z"

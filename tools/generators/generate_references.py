@@ -36,7 +36,7 @@ from python_reference import (
 from response_types import declarations
 
 from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
-from zerostate.trace_analysis import readable_names
+from zerostate.trace_analysis.labels import readable_names
 
 DOCS = ROOT / "docs"
 UI = ROOT / "src" / "zerostate" / "stack" / "ui"
@@ -48,7 +48,7 @@ def name_rules() -> str:
     """Return the rules of `readable_names` as a JavaScript module."""
     lines = [
         "// @ts-check",
-        "// Generated from trace_analysis/readable_names.py by `make docs`; do not edit.",
+        "// Generated from trace_analysis/labels/readable_names.py by `make docs`; do not edit.",
         "",
         f"export const MAX_CHARS = {readable_names.MAX_CHARS};",
         "",

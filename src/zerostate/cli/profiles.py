@@ -6,14 +6,14 @@ from typing import Final
 from zerostate.cli.failures import one_line
 from zerostate.cli.text import display_name, format_count
 from zerostate.cli.tree import MAX_NAME_CHARS
-from zerostate.trace_analysis.profiles import (
+from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.timing.profiles import (
     PROFILE_EVENT,
     FlameNode,
     Frame,
     Profile,
     decode_profile,
 )
-from zerostate.trace_analysis.readable_names import readable_name
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 

@@ -4,8 +4,8 @@ from collections import defaultdict
 from dataclasses import replace
 from typing import Final
 
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE
-from zerostate.trace_analysis.span_summary import template_of
+from zerostate.trace_analysis.labels.span_summary import template_of
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE
 from zerostate.verification.traces import Trace, TraceSpan
 
 MIN_REPETITIONS: Final = 5

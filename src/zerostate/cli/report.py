@@ -16,7 +16,7 @@ from zerostate.cli.tree import MAX_NAME_CHARS, path_shares, render_tree
 from zerostate.execution.captured_output import MAX_SHOWN_BYTES
 from zerostate.semconv import attributes as attr
 from zerostate.trace_analysis.error_groups.program_errors import message_lines
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 

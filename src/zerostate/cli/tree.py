@@ -9,16 +9,17 @@ from zerostate.cli.cells import cell_len
 from zerostate.cli.failures import one_line
 from zerostate.cli.repeated_calls import fold, repeated_calls
 from zerostate.cli.text import display_name, fill, format_count
-from zerostate.trace_analysis.critical_path import (
-    critical_path,
-    time_on_path,
-)
 from zerostate.trace_analysis.error_groups.fingerprint import named_type
-from zerostate.trace_analysis.readable_names import readable_name
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
-from zerostate.trace_analysis.span_summary import summary_of, token_usage, tokens_text
-from zerostate.trace_analysis.trace_title import title_of
-from zerostate.trace_analysis.unfinished import unfinished_spans
+from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.labels.span_summary import (
+    summary_of,
+    token_usage,
+    tokens_text,
+)
+from zerostate.trace_analysis.labels.trace_title import title_of
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
+from zerostate.trace_analysis.timing.critical_path import critical_path, time_on_path
+from zerostate.trace_analysis.timing.unfinished import unfinished_spans
 from zerostate.units import format_duration
 from zerostate.verification.analysed_spans import analysed_span, timed_span
 from zerostate.verification.traces import Trace, TraceSpan

@@ -12,10 +12,10 @@ from zerostate._base.settings_file import no_such_setting, read_text
 from zerostate.diff.released_statements import released_statements
 from zerostate.errors import ConfigError
 from zerostate.trace_analysis.findings.finding import FindingKind
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.reading.statements.folding import fold_repetitions
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import Operation, Run
-from zerostate.trace_analysis.statements.folding import fold_repetitions
 
 MIN_ITERATIONS: Final = 2
 """A new loop counts as N+1 from this many calls, because tests have little data."""

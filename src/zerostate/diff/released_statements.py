@@ -8,12 +8,12 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.calls import call_of
-from zerostate.trace_analysis.conventions import first_text
+from zerostate.trace_analysis.reading.calls import call_of
+from zerostate.trace_analysis.reading.statements.statement import MAX_TEXT_CHARS
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables.conventions import first_text
 from zerostate.trace_analysis.runs.executions import Operation, Run
 from zerostate.trace_analysis.runs.subjects import stable_text
-from zerostate.trace_analysis.statements.statement import MAX_TEXT_CHARS
 
 _OTHER_SYSTEMS: Final = {*keys.DOCUMENT_SYSTEMS, *keys.KEY_VALUE_SYSTEMS}
 _COMMENT: Final = re.compile(r"/\*[^*]*\*/")

@@ -14,15 +14,15 @@ from typing import Any, Final, NamedTuple
 
 from zerostate.diff.policy import read_policy
 from zerostate.errors import ConfigError, QueryError
-from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.runs.differences import Difference, difference
-from zerostate.trace_analysis.runs.executions import Run, RunSpan, merge_runs, read_run
-from zerostate.trace_analysis.runs.summaries import matched_summaries
-from zerostate.trace_analysis.service_names import (
+from zerostate.trace_analysis.reading.service_names import (
     ENVIRONMENT_KEYS,
     NAMESPACE_KEY,
     selects,
 )
+from zerostate.trace_analysis.reading.tables.conventions import first_text
+from zerostate.trace_analysis.runs.differences import Difference, difference
+from zerostate.trace_analysis.runs.executions import Run, RunSpan, merge_runs, read_run
+from zerostate.trace_analysis.runs.summaries import matched_summaries
 from zerostate.verification.analysed_spans import analysed_span
 from zerostate.verification.traces import Trace, TraceSpan, parse_trace
 

@@ -10,20 +10,21 @@ from opentelemetry.sdk.trace import ReadableSpan
 from opentelemetry.trace import SpanKind, StatusCode
 
 from zerostate.testing.traces import render_trace, span_id
-from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.call_peers import Peer
-from zerostate.trace_analysis.calls import TimedCall, duplicate_calls, is_driver_step
-from zerostate.trace_analysis.clock_skew import TimedSpan
-from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.findings.detectors import find_problems, finding_line
 from zerostate.trace_analysis.findings.finding import FindingKind
-from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.requests.senders.standard_form import (
-    SpanFacts,
-    with_event_facts,
+from zerostate.trace_analysis.reading.call_peers import Peer
+from zerostate.trace_analysis.reading.calls import (
+    TimedCall,
+    duplicate_calls,
+    is_driver_step,
 )
-from zerostate.trace_analysis.span_kind import Kind
-from zerostate.trace_analysis.span_tree import SpanTree
+from zerostate.trace_analysis.reading.requests import AnalysedSpan
+from zerostate.trace_analysis.reading.span_kind import Kind
+from zerostate.trace_analysis.reading.standard_form import SpanFacts, with_event_facts
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables.conventions import first_text
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
+from zerostate.trace_analysis.timing.span_tree import SpanTree
 
 MAX_REPORT_LINES: Final = 200
 """Lines of a tree or list in a failure report; the rest are counted."""

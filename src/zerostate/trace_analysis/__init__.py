@@ -1,5 +1,5 @@
 """Analyses of spans that are already in memory: pure functions, without a store or I/O.
 
-The modules of this package analyse a single trace with only the standard library. `incidents`
-finds incidents in many traces, and `runs` compares two recorded runs.
+`reading` gives spans their meaning, and the other packages build on it. `incidents` finds
+incidents in many traces, and `runs` compares two recorded runs.
 """

@@ -1,12 +1,10 @@
 """Conversion of the spans of a parsed trace to the inputs of `zerostate.trace_analysis`."""
 
-from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
-from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.requests.senders.standard_form import (
-    SpanFacts,
-    with_event_facts,
-)
-from zerostate.trace_analysis.span_kind import Kind
+from zerostate.trace_analysis.reading.requests import AnalysedSpan
+from zerostate.trace_analysis.reading.span_kind import Kind
+from zerostate.trace_analysis.reading.standard_form import SpanFacts, with_event_facts
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
+from zerostate.trace_analysis.timing.clock_skew import host_of
 from zerostate.verification.traces import TraceSpan
 
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE
 from zerostate.verification.traces import Trace, TraceSpan
 
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from zerostate.errors import QueryError
 from zerostate.semconv import attributes as attr
-from zerostate.trace_analysis.service_names import service_names
+from zerostate.trace_analysis.reading.service_names import service_names
 
 AttributeValue = (
     None

@@ -10,7 +10,7 @@ from kit.page.spans import MARKUP_NAME, send
 from kit.processes.stack import StackProcess
 from kit.stack.spans import MS_NS, of_service, span, trace_id
 from zerostate.stack.otlp import Event, Span
-from zerostate.trace_analysis.profiles import (
+from zerostate.trace_analysis.timing.profiles import (
     PROFILE_EVENT,
     Frame,
     Profile,

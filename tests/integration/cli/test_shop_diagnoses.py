@@ -16,7 +16,8 @@ from zerostate.stack.api.jaeger.adjusters import timed
 from zerostate.stack.error_groups import addresses
 from zerostate.stack.store import TraceQuery
 from zerostate.stack.traceql import parse
-from zerostate.trace_analysis.clock_skew import clock_offsets, parents_first
+from zerostate.trace_analysis.reading.timed_spans import parents_first
+from zerostate.trace_analysis.timing.clock_skew import clock_offsets
 
 _PAYMENTS = 'resource.service.name = "payments"'
 _ORDERS = 'resource.service.name = "orders"'

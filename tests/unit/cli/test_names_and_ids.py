@@ -7,7 +7,7 @@ from zerostate.cli.trace.deletion import traceql_of
 from zerostate.stack.api.params import parse_span_id, parse_trace
 from zerostate.stack.traceql import parse
 from zerostate.trace_analysis.incidents.shared.facts import fact
-from zerostate.trace_analysis.span_summary import summary_of
+from zerostate.trace_analysis.labels.span_summary import summary_of
 
 _RECORDED, _SHOWN = "GET ^devices/(?P<pk>[^/.]+)/$", "GET /devices/{pk}/"
 

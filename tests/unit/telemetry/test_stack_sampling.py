@@ -23,7 +23,7 @@ from zerostate.telemetry.recorder.open_span_copy import copy_open_span
 from zerostate.telemetry.sampling import AlwaysOn
 from zerostate.telemetry.sanitising import SanitiseConfig
 from zerostate.testing.clocks import FakeClock
-from zerostate.trace_analysis.profiles import decode_profile
+from zerostate.trace_analysis.timing.profiles import decode_profile
 
 SECOND_NS = 10**9
 

@@ -2,8 +2,8 @@ import pytest
 
 from kit.export.secret_samples import HARMLESS, SECRETS
 from zerostate._base.redaction.messages import without_secrets
-from zerostate.trace_analysis.incidents.measure.spans import _first_line
 from zerostate.trace_analysis.incidents.shared.facts import shorten, shorten_error
+from zerostate.trace_analysis.reading.shape import _first_line
 
 
 @pytest.mark.parametrize(

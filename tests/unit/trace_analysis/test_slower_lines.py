@@ -2,18 +2,18 @@
 
 import pytest
 
-from zerostate.trace_analysis.clock_skew import TimedSpan
-from zerostate.trace_analysis.profiles import (
+from zerostate.trace_analysis.reading.requests import AnalysedSpan
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
+from zerostate.trace_analysis.runs.executions import RunSpan, read_run
+from zerostate.trace_analysis.runs.summaries import matched_summaries
+from zerostate.trace_analysis.runs.timing import time_changes
+from zerostate.trace_analysis.timing.profiles import (
     PROFILE_EVENT,
     Frame,
     Profile,
     Times,
     encode_profile,
 )
-from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.runs.executions import RunSpan, read_run
-from zerostate.trace_analysis.runs.summaries import matched_summaries
-from zerostate.trace_analysis.runs.timing import time_changes
 
 MS = 10**6
 RENDER = Frame("total", "cart.py", 7, True, "render()")

@@ -7,7 +7,7 @@ from typing import Final
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.text import format_count
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.trace_analysis.runs.causes import NOISE, TIMES, RunCause, causes_of
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
 from zerostate.trace_analysis.runs.executions import Operation

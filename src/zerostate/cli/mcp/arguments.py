@@ -10,7 +10,7 @@ from mcp_types import CallToolResult, InputRequiredResult, Tool
 from typing_extensions import override
 
 from zerostate._base.settings_file import did_you_mean
-from zerostate.trace_analysis.service_names import (
+from zerostate.trace_analysis.reading.service_names import (
     environment_condition,
     spelling_condition,
 )

@@ -53,7 +53,7 @@ from zerostate.cli.tree import (
     path_shares,
 )
 from zerostate.errors import ZeroStateError
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.units import NS_PER_MS, NS_PER_S
 from zerostate.verification.traces import Trace
 

@@ -18,7 +18,7 @@ from zerostate.stack.comparison.schemas import (
     Comparison,
     OperationChange,
 )
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
 MAX_SHOWN: Final = 20

@@ -11,7 +11,7 @@ from zerostate.cli.stack.error_groups import PRECISION
 from zerostate.cli.text import format_count
 from zerostate.cli.trace.findings import finding_text
 from zerostate.stack.findings.schemas import RankedFinding, RankedFindings
-from zerostate.trace_analysis.requests.model import OUTSIDE_REQUESTS
+from zerostate.trace_analysis.reading.requests import OUTSIDE_REQUESTS
 
 
 def range_params(

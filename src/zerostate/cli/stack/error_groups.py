@@ -18,7 +18,7 @@ from zerostate.stack.error_groups.schemas import (
     ErrorGroups,
     ErrorGroupState,
 )
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.units import NS_PER_S
 
 PRECISION: Final = {"estimated": "about ", "lower_bound": "at least "}

@@ -6,7 +6,7 @@ from typing import Final
 from zerostate.cli.failures import one_line
 from zerostate.cli.text import format_count, format_time
 from zerostate.stack.incidents.schemas import Hold
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
 
 _SYMPTOMS: Final = {
     "more_calls": "more calls",

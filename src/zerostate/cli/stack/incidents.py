@@ -18,8 +18,8 @@ from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.comparison.reason_text import describe_query, describe_reason
 from zerostate.stack.comparison.schemas import Reason
 from zerostate.stack.incidents.schemas import Incident, Incidents
-from zerostate.trace_analysis.readable_names import readable_name
-from zerostate.trace_analysis.requests.roles import is_health_check
+from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.reading.roles import is_health_check
 
 _MAX_OPERATIONS: Final = 3
 _MAX_EPISODES: Final = 5

@@ -11,7 +11,7 @@ from zerostate.cli.stack.gaps import view_gaps
 from zerostate.cli.text import display_name, format_count, number
 from zerostate.stack.statements.schemas import RankedQueries, RankedQuery
 from zerostate.trace_analysis.gaps.kinds import GapKind
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.units import format_duration
 
 _MAX_PRINTED: Final = 10

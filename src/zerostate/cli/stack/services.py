@@ -18,8 +18,8 @@ from zerostate.cli.text import columns, display_name, number
 from zerostate.errors import QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Operations, RedMetrics, ServiceGraph
 from zerostate.trace_analysis.gaps.kinds import GapKind
-from zerostate.trace_analysis.readable_names import readable_name
-from zerostate.trace_analysis.requests.roles import is_health_check, operation_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.reading.roles import is_health_check, operation_name
 from zerostate.units import NS_PER_S, NS_PER_US, format_duration
 
 MAX_SHOWN: Final = 20

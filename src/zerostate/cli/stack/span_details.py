@@ -13,8 +13,8 @@ from zerostate.cli.text import display_name, value_text
 from zerostate.cli.tree import MAX_NAME_CHARS, duration_text
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Logs
-from zerostate.trace_analysis.profiles import PROFILE_EVENT
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.timing.profiles import PROFILE_EVENT
 from zerostate.units import format_duration
 from zerostate.verification.traces import Trace, TraceSpan
 

@@ -5,7 +5,7 @@ from zerostate.cli.query import QueryClient
 from zerostate.cli.responses import check_response
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.error_groups.schemas import Diagnosis, ErrorOrigin
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.verification.traces import Trace
 
 

@@ -7,10 +7,10 @@ from zerostate.cli.text import display_name
 from zerostate.cli.tree import MAX_NAME_CHARS, MAX_SERVICE_CHARS
 from zerostate.errors import InvalidQueryError, QueryError, TraceNotFoundError
 from zerostate.stack.findings.schemas import Finding, TraceFindings
-from zerostate.trace_analysis.critical_path import path_columns, summarise_path
 from zerostate.trace_analysis.findings.detectors import finding_line
-from zerostate.trace_analysis.readable_names import readable_name
-from zerostate.trace_analysis.span_summary import summary_of
+from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.labels.span_summary import summary_of
+from zerostate.trace_analysis.timing.critical_path import path_columns, summarise_path
 from zerostate.units import format_duration
 from zerostate.verification.analysed_spans import timed_span
 from zerostate.verification.traces import Trace

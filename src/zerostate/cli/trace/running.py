@@ -11,7 +11,7 @@ from zerostate.cli.text import columns, display_name, format_count, format_time
 from zerostate.cli.tree import MAX_NAME_CHARS, MAX_SERVICE_CHARS
 from zerostate.errors import QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import RunningList
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.units import NS_PER_S, format_duration
 
 

@@ -25,7 +25,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.running_spans.running import forward_heartbeat
 from zerostate.telemetry.sharing import ForwardedSpan, encode_forwarded, forward_spans
-from zerostate.trace_analysis.peer_names import distinct_name
+from zerostate.trace_analysis.labels.peer_names import distinct_name
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ from zerostate.stack.pipelines.exporters.http_client import origin_of
 from zerostate.stack.pipelines.exporters.tls import ClientTlsSettings
 from zerostate.stack.pipelines.headers import validate_headers
 from zerostate.stack.pipelines.settings import SettingsReader
-from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS
+from zerostate.trace_analysis.reading.service_names import ENVIRONMENT_KEYS
 
 MAX_DESTINATIONS: Final = 50
 """Each has its own connection and its own series in ``/metrics``."""

@@ -39,7 +39,7 @@ from zerostate.trace_analysis.incidents.lifecycle.rounds import (
     Kind,
 )
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.service_directory import ServiceDirectory
+from zerostate.trace_analysis.labels.service_directory import ServiceDirectory
 from zerostate.units import NS_PER_S
 
 _UPDATE_LEADS: Final = {"worsened": "Much worse", "revised": "Revised cause"}

@@ -17,7 +17,7 @@ from zerostate.stack.alerts.templates import Template
 from zerostate.stack.config.yaml_reader import YamlDocument
 from zerostate.stack.pipelines.config.references import ReferenceExpander
 from zerostate.stack.pipelines.settings import SettingsReader
-from zerostate.trace_analysis.span_state import SpanState
+from zerostate.trace_analysis.reading.span_state import SpanState
 from zerostate.units import NS_PER_S, RULE_UNITS, parse_duration
 
 DEFAULT_RANGE_NS: Final = 300 * NS_PER_S

@@ -17,7 +17,7 @@ from zerostate.stack.alerts.label_hashes import (
 )
 from zerostate.stack.alerts.notifications import format_time
 from zerostate.stack.triage.store import Section, TriageEntry, TriageStore
-from zerostate.trace_analysis.service_directory import ServiceDirectory
+from zerostate.trace_analysis.labels.service_directory import ServiceDirectory
 from zerostate.units import NS_PER_S
 
 MAX_DELAY_NS: Final = 365 * 86_400 * NS_PER_S

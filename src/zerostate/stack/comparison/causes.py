@@ -30,10 +30,10 @@ from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.log_templates import Log
 from zerostate.trace_analysis.incidents.measure.saturation import Periods
-from zerostate.trace_analysis.incidents.measure.spans import Spans, keys_of
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.facts import seconds
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.reading.columns.spans import Spans, keys_of
 from zerostate.units import NS_PER_S
 
 MAX_SAMPLED_SPANS: Final = 50_000

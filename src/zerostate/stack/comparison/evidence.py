@@ -37,12 +37,6 @@ from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.model.attribute_text import canonical_value
 from zerostate.stack.store.model.records import SpanOrigin
 from zerostate.stack.store.model.standard_spans import standard_span
-from zerostate.trace_analysis.conventions import (
-    EXCEPTION,
-    FLAG_EVENT,
-    FLAG_KEY,
-    UNKNOWN_SERVICE,
-)
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.saturation import (
     Meters,
@@ -50,16 +44,19 @@ from zerostate.trace_analysis.incidents.measure.saturation import (
     Source,
 )
 from zerostate.trace_analysis.incidents.measure.selectors import identity_of
-from zerostate.trace_analysis.incidents.measure.spans import (
-    ORIGIN_KEYS,
-    Origin,
-    keys_of,
-)
 from zerostate.trace_analysis.incidents.reasons.case import Case, LogPattern, SpanDetail
 from zerostate.trace_analysis.incidents.reasons.logs import is_new_action
 from zerostate.trace_analysis.incidents.reasons.sources import reasons_of
 from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S
-from zerostate.trace_analysis.metric_conventions import (
+from zerostate.trace_analysis.reading.columns.spans import keys_of
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin
+from zerostate.trace_analysis.reading.tables.conventions import (
+    EXCEPTION,
+    FLAG_EVENT,
+    FLAG_KEY,
+    UNKNOWN_SERVICE,
+)
+from zerostate.trace_analysis.reading.tables.metric_conventions import (
     CADVISOR_LABELS,
     CADVISOR_PREFIX,
     CONTAINER_PREFIXES,

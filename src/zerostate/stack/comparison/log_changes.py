@@ -16,14 +16,14 @@ from zerostate.stack.store.metrics.charts import is_selected
 from zerostate.stack.store.model.attribute_text import attribute_text
 from zerostate.stack.store.model.log_severity import is_warning_text
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
 from zerostate.trace_analysis.incidents.measure import selectors
-from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.incidents.measure.statistics import rate_evidence
 from zerostate.trace_analysis.incidents.reasons.case import LogPattern
 from zerostate.trace_analysis.incidents.reasons.logs import search_words
-from zerostate.trace_analysis.log_messages import Message, message_of
+from zerostate.trace_analysis.reading.log_messages import Message, message_of
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin
+from zerostate.trace_analysis.reading.tables import conventions
 from zerostate.units import NS_PER_S
 
 MAX_RECORDS: Final = 2_000

@@ -37,7 +37,7 @@ from zerostate.stack.traceql.syntax import (
 )
 from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.statistics import is_increase
-from zerostate.trace_analysis.service_names import NAMESPACE_KEY
+from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
 from zerostate.units import NS_PER_S
 
 MAX_OPERATIONS: Final = 100

@@ -6,8 +6,15 @@ from typing import Final
 from zerostate.stack.comparison.attribute_comparison import Counts
 from zerostate.stack.traceql.syntax import Attribute, Expression, operands
 from zerostate.stack.traceql.tree import fields_in, join
-from zerostate.trace_analysis.conventions import EPHEMERAL, ROUTE, is_outcome
-from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS, NAMESPACE_KEY
+from zerostate.trace_analysis.reading.service_names import (
+    ENVIRONMENT_KEYS,
+    NAMESPACE_KEY,
+)
+from zerostate.trace_analysis.reading.tables.conventions import (
+    EPHEMERAL,
+    ROUTE,
+    is_outcome,
+)
 
 _SERVICE: Final = frozenset(("service.name", NAMESPACE_KEY, *ENVIRONMENT_KEYS))
 _IDENTITY: Final = _SERVICE | {"name", "kind", *ROUTE}

@@ -19,7 +19,7 @@ from zerostate.stack.store.model.outlines import (
 from zerostate.stack.store.model.records import SampledSpan
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Filter, MetricsFunction, is_span_level
-from zerostate.trace_analysis.self_time import self_times_ns
+from zerostate.trace_analysis.timing.self_time import self_times_ns
 
 MAX_SAMPLED_SPANS: Final = 30
 """Sample size; the trace of each span is loaded."""

@@ -13,9 +13,9 @@ from zerostate.stack.store.capabilities.period_sample import STEP_NS, STEP_S
 from zerostate.stack.store.capabilities.span_samples import BUCKETS, SpanSamples
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.queries.span_samples import Converted, joined
-from zerostate.trace_analysis.incidents.measure.spans import Spans
 from zerostate.trace_analysis.incidents.measure.statement_counts import StatementCounts
 from zerostate.trace_analysis.incidents.shared.thresholds import MAX_REQUEST_S
+from zerostate.trace_analysis.reading.columns.spans import Spans
 from zerostate.units import NS_PER_S
 
 _MAX_PENDING_SPANS: Final = 200_000

@@ -12,12 +12,12 @@ from zerostate._base.repositories import compare_url, is_hash, short_revision, w
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.schemas import Deployment
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.shared.thresholds import DAY_S
-from zerostate.trace_analysis.service_directory import Lifetime, ServiceDirectory
-from zerostate.trace_analysis.service_names import service_names
+from zerostate.trace_analysis.labels.service_directory import Lifetime, ServiceDirectory
+from zerostate.trace_analysis.reading.columns.arrays import combine, encode
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.service_names import service_names
 from zerostate.units import NS_PER_MS
 
 MIN_REQUESTS: Final = 30

@@ -31,11 +31,11 @@ from zerostate.trace_analysis.incidents.holds.situation import Signs
 from zerostate.trace_analysis.incidents.lifecycle import rounds
 from zerostate.trace_analysis.incidents.lifecycle.incident import Severity
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
-from zerostate.trace_analysis.incidents.measure.spans import Origin
 from zerostate.trace_analysis.incidents.measure.summaries import CELL, MESSAGE, Summary
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.facts import Fact
+from zerostate.trace_analysis.reading.origin import Origin
 
 FORMAT_VERSION: Final = 7
 

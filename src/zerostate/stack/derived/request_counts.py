@@ -15,14 +15,14 @@ from zerostate.stack.store.aggregates.span_metrics import (
     Exemplar,
 )
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
-from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
-from zerostate.trace_analysis.incidents.measure.spans import MAX_TIME_S, Array, Spans
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
-from zerostate.trace_analysis.requests.model import Outcome, Work
-from zerostate.trace_analysis.requests.roles import DROPPED
-from zerostate.trace_analysis.service_names import qualified_name
-from zerostate.trace_analysis.span_kind import Kind
+from zerostate.trace_analysis.reading.columns.arrays import combine, encode
+from zerostate.trace_analysis.reading.columns.requests import RequestColumns
+from zerostate.trace_analysis.reading.columns.spans import MAX_TIME_S, Array, Spans
+from zerostate.trace_analysis.reading.requests import Outcome, Work
+from zerostate.trace_analysis.reading.roles import DROPPED
+from zerostate.trace_analysis.reading.service_names import qualified_name
+from zerostate.trace_analysis.reading.span_kind import Kind
 from zerostate.units import NS_PER_S
 
 UNKNOWN_CALLER: Final = ""

@@ -17,10 +17,10 @@ from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
 from zerostate.trace_analysis.incidents.measure.network_tasks import charges_with_tasks
-from zerostate.trace_analysis.incidents.measure.spans import Spans, roots
 from zerostate.trace_analysis.incidents.measure.summaries import with_shared_operations
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.trace_analysis.incidents.shared.thresholds import MAX_REQUEST_S
+from zerostate.trace_analysis.reading.columns.spans import Spans, roots
 from zerostate.units import NS_PER_S
 
 MARGIN_S: Final = 10

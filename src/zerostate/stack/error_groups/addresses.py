@@ -21,7 +21,7 @@ from zerostate.stack.traceql.syntax import (
     StructuralMode,
     Type,
 )
-from zerostate.trace_analysis import conventions as keys
+from zerostate.trace_analysis.reading.tables import conventions as keys
 from zerostate.units import NS_PER_S
 
 _LOOKBACK_NS: Final = 3600 * NS_PER_S

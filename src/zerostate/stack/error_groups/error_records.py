@@ -9,12 +9,15 @@ from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.selection.fitting import fitting_records
 from zerostate.stack.store import LogQuery, LogReader, StoredLog, StoredSpan
 from zerostate.stack.store.model.records import END_OF_TIME_NS
-from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS
-from zerostate.trace_analysis.conventions import LOG_MESSAGE_FIELDS, first_of
 from zerostate.trace_analysis.error_groups.fingerprint import LIBRARY_FILE
 from zerostate.trace_analysis.error_groups.stack_traces import Frame
-from zerostate.trace_analysis.requests.senders.error_records import exception_of
-from zerostate.trace_analysis.source_lines import frame_of
+from zerostate.trace_analysis.reading.error_records import exception_of
+from zerostate.trace_analysis.reading.source_lines import frame_of
+from zerostate.trace_analysis.reading.tables.conventions import (
+    LOG_MESSAGE_FIELDS,
+    first_of,
+)
+from zerostate.trace_analysis.timing.clock_skew import MIN_SKEW_NS
 from zerostate.units import NS_PER_S
 
 _STEP_NS: Final = 600 * NS_PER_S

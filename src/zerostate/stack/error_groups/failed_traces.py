@@ -15,8 +15,8 @@ from zerostate.stack.error_groups.failures import (
 from zerostate.stack.error_groups.signature import Failure, user_hash
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS
 from zerostate.stack.store.capabilities.period_sample import id_columns
-from zerostate.trace_analysis.incidents.measure.arrays import encode
-from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.reading.columns.arrays import encode
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 
 def _ranks(keys: Array) -> Array:

@@ -7,13 +7,9 @@ from typing import Final, NamedTuple, Self
 import numpy as np
 
 from zerostate.stack.error_groups.signature import Failure
-from zerostate.trace_analysis.incidents.measure.arrays import (
-    combine,
-    encode,
-    largest_of,
-)
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
+from zerostate.trace_analysis.reading.columns.arrays import combine, encode, largest_of
+from zerostate.trace_analysis.reading.columns.spans import Array
 from zerostate.units import NS_PER_S
 
 OCCURRENCE: Final = np.dtype(

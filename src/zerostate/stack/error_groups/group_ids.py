@@ -16,14 +16,6 @@ from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.otlp import AnyValue, SpanKind
 from zerostate.stack.store.aggregates.failure_shapes import CALLEE_KEYS
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.call_status import http_status
-from zerostate.trace_analysis.conventions import (
-    CONNECTION_ERRORS,
-    DATABASE_STATE_ERRORS,
-    DB_SYSTEM,
-    ROUTE,
-    first_text,
-)
 from zerostate.trace_analysis.error_groups.fingerprint import (
     SCHEMA_OBJECT,
     RootCause,
@@ -38,6 +30,14 @@ from zerostate.trace_analysis.error_groups.stack_traces import (
     BROWSER_FRAME,
     MAX_LINE_CHARS,
     TRANSLATED_FRAME,
+)
+from zerostate.trace_analysis.reading.call_status import http_status
+from zerostate.trace_analysis.reading.tables.conventions import (
+    CONNECTION_ERRORS,
+    DATABASE_STATE_ERRORS,
+    DB_SYSTEM,
+    ROUTE,
+    first_text,
 )
 
 MAX_HASHED_CHARS: Final = 100_000

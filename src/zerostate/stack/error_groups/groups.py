@@ -17,9 +17,9 @@ from zerostate.stack.error_groups.signature import Failure, Signature
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
-from zerostate.trace_analysis.incidents.measure.arrays import encode
-from zerostate.trace_analysis.incidents.measure.spans import Array
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.reading.columns.arrays import encode
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 if TYPE_CHECKING:
     from zerostate.stack.derived.schemas import Precision

@@ -34,7 +34,7 @@ from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
-from zerostate.trace_analysis.incidents.measure.arrays import encode
+from zerostate.trace_analysis.reading.columns.arrays import encode
 from zerostate.units import NS_PER_S
 
 _MAX_SEARCH_SPANS: Final = 250_000

@@ -8,14 +8,15 @@ from zerostate.stack.error_groups.schemas import Impact
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import StoredSpan
 from zerostate.stack.store.model.outlines import SpanOutline
-from zerostate.trace_analysis.clock_skew import MIN_SKEW_NS, TimedSpan
-from zerostate.trace_analysis.requests.model import (
+from zerostate.trace_analysis.reading.requests import (
     AnalysedSpan,
     Outcome,
     TraceRequests,
     Work,
 )
-from zerostate.trace_analysis.requests.roles import operation_name
+from zerostate.trace_analysis.reading.roles import operation_name
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
+from zerostate.trace_analysis.timing.clock_skew import MIN_SKEW_NS
 
 HANDLED_NOTE: Final = " (root span succeeded)"
 

@@ -9,9 +9,13 @@ from zerostate.stack.otlp import Status, StatusCode
 from zerostate.stack.store import StoredSpan
 from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.stack.store.model.standard_spans import facts_of, standard_span
-from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
-from zerostate.trace_analysis.requests.model import ABANDONED, MIN_ABANDONED_NS, Outcome
-from zerostate.trace_analysis.requests.senders.standard_form import Ending, ending_of
+from zerostate.trace_analysis.reading.columns.requests import RequestColumns
+from zerostate.trace_analysis.reading.requests import (
+    ABANDONED,
+    MIN_ABANDONED_NS,
+    Outcome,
+)
+from zerostate.trace_analysis.reading.standard_form import Ending, ending_of
 
 _ABANDONMENT = Status(code=StatusCode.ERROR, message=ABANDONED)
 

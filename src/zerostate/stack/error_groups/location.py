@@ -11,13 +11,13 @@ from zerostate.stack.otlp import Attributes, SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import SpanOutline, StoredSpan, separate_outlines
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.trace_analysis.call_status import http_status, rejection_of
-from zerostate.trace_analysis.conventions import OVERLOAD_STATUSES
 from zerostate.trace_analysis.error_groups.origin import SpanOutcome, Step, error_origin
 from zerostate.trace_analysis.error_groups.stack_traces import MAX_LINE_CHARS
-from zerostate.trace_analysis.incidents.measure.spans import Shape
-from zerostate.trace_analysis.requests.model import Outcome, TraceRequests
-from zerostate.trace_analysis.span_kind import Kind
+from zerostate.trace_analysis.reading.call_status import http_status, rejection_of
+from zerostate.trace_analysis.reading.requests import Outcome, TraceRequests
+from zerostate.trace_analysis.reading.shape import Shape
+from zerostate.trace_analysis.reading.span_kind import Kind
+from zerostate.trace_analysis.reading.tables.conventions import OVERLOAD_STATUSES
 
 
 class Location(NamedTuple):

@@ -31,7 +31,7 @@ from zerostate.stack.store.aggregates.exception_shapes import (
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS
 from zerostate.stack.store.logged_exceptions import span_of
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.conventions import first_text
+from zerostate.trace_analysis.reading.tables.conventions import first_text
 
 MAX_RECORDS: Final = 200_000
 """Maximum number of records that are listed, newest first: 25 MB."""

@@ -6,9 +6,6 @@ from typing import Final
 from zerostate._base.redaction.messages import without_secrets
 from zerostate.semconv import attributes as attr
 from zerostate.stack.otlp import AnyValue, Attributes, Event, Span
-from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.call_status import http_status
-from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_groups.fingerprint import (
     RootCause,
     class_name,
@@ -16,6 +13,9 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     named_type,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import MAX_LINE_CHARS
+from zerostate.trace_analysis.reading.call_status import http_status
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables.conventions import first_text
 
 MAX_MESSAGE_CHARS: Final = 200
 """Maximum length of the error message. The full text is in the span details."""

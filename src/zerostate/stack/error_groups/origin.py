@@ -44,12 +44,6 @@ from zerostate.stack.store.model.outlines import outlines_of
 from zerostate.stack.store.queries.outlines import OUTLINE_BYTES
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
-from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.call_status import (
-    Fault,
-    status_of,
-)
-from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_groups.fingerprint import (
     MAX_FRAMES,
     RootCause,
@@ -57,7 +51,10 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     root_cause,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import Frame
-from zerostate.trace_analysis.peer_names import recorded_names, with_names
+from zerostate.trace_analysis.labels.peer_names import recorded_names, with_names
+from zerostate.trace_analysis.reading.call_status import Fault, status_of
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables.conventions import first_text
 from zerostate.trace_analysis.runs.call_sites import stack_of
 
 MAX_LOGS: Final = 10_000

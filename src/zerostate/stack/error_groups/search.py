@@ -54,10 +54,10 @@ from zerostate.stack.store.context.result_memory import TooManySpansError, attem
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.store.reader_adapter import adapt_reader
-from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
-from zerostate.trace_analysis.requests.model import MIN_ABANDONED_NS
-from zerostate.trace_analysis.requests.senders import conditions as senders
+from zerostate.trace_analysis.reading import conditions as senders
+from zerostate.trace_analysis.reading.requests import MIN_ABANDONED_NS
+from zerostate.trace_analysis.reading.tables.conventions import first_text
 
 MAX_EXACT_TRACES: Final = 100
 """Up to this many failed traces are all diagnosed."""

@@ -29,26 +29,26 @@ from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.model.standard_spans import facts_of
-from zerostate.trace_analysis.call_status import http_status
-from zerostate.trace_analysis.conventions import (
-    RPC_STATUS,
-    STATUS_KEYS,
-    URL,
-    first_of,
-    first_text,
-)
 from zerostate.trace_analysis.error_groups.fingerprint import (
     ERROR_CLASS,
     RootCause,
     message_pattern,
     root_cause,
 )
-from zerostate.trace_analysis.requests.model import ABANDONED
-from zerostate.trace_analysis.requests.roles import min_wait_s, operation_name
-from zerostate.trace_analysis.requests.senders import conditions as senders
-from zerostate.trace_analysis.requests.senders.error_records import is_error_event
-from zerostate.trace_analysis.requests.senders.standard_form import Ending, ending_of
-from zerostate.trace_analysis.service_names import NAMESPACE_KEY
+from zerostate.trace_analysis.reading import conditions as senders
+from zerostate.trace_analysis.reading.call_status import http_status
+from zerostate.trace_analysis.reading.error_records import is_error_event
+from zerostate.trace_analysis.reading.requests import ABANDONED
+from zerostate.trace_analysis.reading.roles import min_wait_s, operation_name
+from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
+from zerostate.trace_analysis.reading.standard_form import Ending, ending_of
+from zerostate.trace_analysis.reading.tables.conventions import (
+    RPC_STATUS,
+    STATUS_KEYS,
+    URL,
+    first_of,
+    first_text,
+)
 from zerostate.units import NS_PER_S
 
 _NUMBER: Final = re.compile(r"\b(?:0x)?[0-9a-f]{8,}\b|(?<![A-Za-z_])[0-9]+")

@@ -16,8 +16,8 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store import SpanOutline, StoredSpan
-from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_groups.program_errors import error_line, failure_key
+from zerostate.trace_analysis.reading.tables.conventions import first_text
 
 _CRASHES: Final = (ExitCodeError.code, TrapError.code)
 """The failures that a program explains on standard error."""

@@ -11,7 +11,7 @@ from zerostate.stack.selection.request_queries import Scope
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Durations, OperationMetrics
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.requests.roles import operation_name
+from zerostate.trace_analysis.reading.roles import operation_name
 
 _MIN_REQUEST_RATIO: Final = 0.9
 """Queries select spans by name, so this share of them must be requests of the endpoint."""

@@ -18,12 +18,13 @@ from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.model.standard_spans import standard_span
-from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.incidents.attribution import Attribution, attribute
-from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Spans, keys_of
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.reasons.attributes import plain_value
-from zerostate.trace_analysis.requests.roles import operation_name
+from zerostate.trace_analysis.reading.columns.spans import Spans, keys_of
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS
+from zerostate.trace_analysis.reading.roles import operation_name
+from zerostate.trace_analysis.reading.tables import conventions as keys
 
 _MIN_SHARE: Final = 0.5
 """Minimum share of the slow requests that must have the value."""

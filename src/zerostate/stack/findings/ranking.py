@@ -41,7 +41,7 @@ from zerostate.stack.store.context.result_memory import ResultTooLargeError, att
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.findings.detectors import SLOW_QUERY_NS
 from zerostate.trace_analysis.findings.finding import FindingKind
-from zerostate.trace_analysis.requests.roles import operation_name
+from zerostate.trace_analysis.reading.roles import operation_name
 
 if TYPE_CHECKING:
     from zerostate.stack.derived.schemas import Precision

@@ -7,9 +7,9 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.findings.detectors import SLOW_QUERY_NS
-from zerostate.trace_analysis.incidents.measure.arrays import largest_of
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array, span_keys
+from zerostate.trace_analysis.reading.columns.arrays import largest_of
+from zerostate.trace_analysis.reading.columns.spans import Array, span_keys
 from zerostate.units import NS_PER_S
 
 SPANS_PER_TRACE: Final = 400

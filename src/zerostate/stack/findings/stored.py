@@ -19,7 +19,7 @@ from zerostate.stack.findings.tally import StoredTally, Tally
 from zerostate.stack.selection.trace_sample import MAX_READ_SPANS, within_budget
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import TraceSize
-from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 _MAX_BACKLOG_RATIO: Final = 0.1
 _MAX_PENDING_RATIO: Final = 0.5

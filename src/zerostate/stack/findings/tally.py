@@ -12,7 +12,7 @@ from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import Trace
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.requests.model import Work
+from zerostate.trace_analysis.reading.requests import Work
 
 MAX_TIMES: Final = 20
 """Maximum number of a finding's request times, which are evenly spaced by rank."""

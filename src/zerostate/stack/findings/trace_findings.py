@@ -8,11 +8,12 @@ from zerostate.stack.store import StoredSpan, Trace
 from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.stack.store.model.shared_ids import separate_shared_ids
 from zerostate.stack.store.model.standard_spans import facts_of
-from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
 from zerostate.trace_analysis.findings.detectors import find_problems
 from zerostate.trace_analysis.findings.finding import Finding
-from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.span_tree import SpanTree
+from zerostate.trace_analysis.reading.requests import AnalysedSpan
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
+from zerostate.trace_analysis.timing.clock_skew import host_of
+from zerostate.trace_analysis.timing.span_tree import SpanTree
 from zerostate.units import NS_PER_S
 
 SETTLING_NS: Final = 30 * NS_PER_S

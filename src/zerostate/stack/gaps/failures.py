@@ -9,12 +9,9 @@ from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.trace_analysis.gaps.observation import Observations
-from zerostate.trace_analysis.query_text import any_of
-from zerostate.trace_analysis.requests.roles import is_health_check, operation_name
-from zerostate.trace_analysis.requests.senders.conditions import (
-    dropped,
-    may_imply_failure,
-)
+from zerostate.trace_analysis.reading.conditions import dropped, may_imply_failure
+from zerostate.trace_analysis.reading.query_text import any_of
+from zerostate.trace_analysis.reading.roles import is_health_check, operation_name
 
 UNMARKED_FAILURES: Final = any_of([may_imply_failure(), dropped()])
 """The condition for the failures that rollups count as successes, and thus have no exemplar of."""

@@ -3,11 +3,16 @@
 from typing import Final
 
 from zerostate.stack.selection.request_conditions import served
-from zerostate.trace_analysis import conventions as keys
 from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.trace_analysis.gaps.observation import ADDRESS_KEYS, RESOURCE_KEYS
-from zerostate.trace_analysis.query_text import any_of, field_of, has_any, matches
-from zerostate.trace_analysis.sender_conventions import METHOD_KEY, ROUTE_SPELLINGS
+from zerostate.trace_analysis.reading.query_text import (
+    any_of,
+    field_of,
+    has_any,
+    matches,
+)
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables.dialects import METHOD_KEY, ROUTE_SPELLINGS
 
 # Some routers record an empty route for an unknown path.
 _HAS_ROUTE: Final = any_of(

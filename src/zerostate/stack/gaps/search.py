@@ -29,7 +29,7 @@ from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.trace_analysis.gaps.observation import Observations
 from zerostate.trace_analysis.gaps.remedies import remedy_for
 from zerostate.trace_analysis.gaps.sentences import describe_gap
-from zerostate.trace_analysis.requests.model import Outcome
+from zerostate.trace_analysis.reading.requests import Outcome
 from zerostate.units import NS_PER_S
 
 MAX_SERVICES: Final = 40

@@ -8,7 +8,7 @@ from zerostate.stack.triage.store import Section, TriageEntry, TriageStore
 from zerostate.trace_analysis.incidents.detector.records import track_hash
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S
-from zerostate.trace_analysis.service_names import denotes
+from zerostate.trace_analysis.reading.service_names import denotes
 from zerostate.units import NS_PER_S
 
 _SECTION: Final = "accepted_incidents"

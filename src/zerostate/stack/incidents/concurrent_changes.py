@@ -25,8 +25,11 @@ from zerostate.stack.incidents.schemas import Incident
 from zerostate.stack.store import LogReader
 from zerostate.stack.store.metrics.charts import Chart, ChartQuery
 from zerostate.stack.store.metrics.store import MetricStore
-from zerostate.trace_analysis.conventions import UNKNOWN_SERVICE, first_text
 from zerostate.trace_analysis.incidents.reasons.logs import search_words
+from zerostate.trace_analysis.reading.tables.conventions import (
+    UNKNOWN_SERVICE,
+    first_text,
+)
 from zerostate.units import NS_PER_S
 
 TIMEOUT_S: Final = 20

@@ -13,7 +13,7 @@ from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Series
-from zerostate.trace_analysis.service_directory import ServiceDirectory
+from zerostate.trace_analysis.labels.service_directory import ServiceDirectory
 
 
 def displayed_incident(

@@ -17,7 +17,7 @@ from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 from zerostate.trace_analysis.incidents.wording.brief import Line, brief_of
 from zerostate.trace_analysis.incidents.wording.narration import narrate
 from zerostate.trace_analysis.incidents.wording.titles import change_title, title_of
-from zerostate.trace_analysis.requests.roles import is_health_check
+from zerostate.trace_analysis.reading.roles import is_health_check
 from zerostate.units import NS_PER_MS, NS_PER_S
 
 MAX_OPERATIONS: Final = 20

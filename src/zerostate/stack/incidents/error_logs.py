@@ -19,9 +19,7 @@ from zerostate.trace_analysis.incidents.episodes.episode import Episode, Example
 from zerostate.trace_analysis.incidents.episodes.without_spans import (
     episode_without_spans,
 )
-from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
-from zerostate.trace_analysis.incidents.measure.spans import Origin
 from zerostate.trace_analysis.incidents.measure.summaries import (
     CELL,
     Summary,
@@ -29,6 +27,8 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
 )
 from zerostate.trace_analysis.incidents.reasons.logs import logged_exception
 from zerostate.trace_analysis.incidents.shared.thresholds import STEP_S
+from zerostate.trace_analysis.reading.columns.arrays import encode
+from zerostate.trace_analysis.reading.origin import Origin
 from zerostate.units import NS_PER_S
 
 _MAX_RECORDS: Final = 2_000

@@ -15,9 +15,9 @@ from zerostate.stack.running.table import SpanReport
 from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
-from zerostate.trace_analysis.incidents.measure.spans import find
 from zerostate.trace_analysis.incidents.measure.summaries import Summary, summarise
 from zerostate.trace_analysis.incidents.shared.thresholds import STEP_S
+from zerostate.trace_analysis.reading.columns.spans import find
 from zerostate.units import NS_PER_S
 
 _MIN_RUNNING_S: Final = 30

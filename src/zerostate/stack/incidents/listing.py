@@ -45,7 +45,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     DAY_S,
     MAX_IDLE_S,
 )
-from zerostate.trace_analysis.service_names import denotes
+from zerostate.trace_analysis.reading.service_names import denotes
 from zerostate.units import NS_PER_S
 
 MAX_INCIDENTS: Final = 200

@@ -4,9 +4,9 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final, final
 
-from zerostate.trace_analysis.incidents.measure.spans import Origin
 from zerostate.trace_analysis.incidents.shared.facts import listed
-from zerostate.trace_analysis.service_names import selects
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.service_names import selects
 
 _REMEMBERED_S: Final = 3_600
 """The notice ends this long after the last span that lacked a namespace was read."""

@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.stack.derived.presence import Presence
-from zerostate.trace_analysis.conventions import LOCAL_ENVIRONMENTS
 from zerostate.trace_analysis.incidents.detector.silences import longest_usual_s
 from zerostate.trace_analysis.incidents.detector.traffic import is_production
 from zerostate.trace_analysis.incidents.holds.activity import Activity
@@ -18,6 +17,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_BASELINE,
     MIN_GAP_RATIO,
 )
+from zerostate.trace_analysis.reading.tables.conventions import LOCAL_ENVIRONMENTS
 
 NO_DATA_S: Final = 120
 """Without a request for this long, the absence of incidents says nothing about the present."""

@@ -19,8 +19,8 @@ from zerostate.stack.store.aggregates.span_metrics import (
     OperationMetrics,
 )
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.requests.model import Outcome, Work
-from zerostate.trace_analysis.requests.roles import operation_name
+from zerostate.trace_analysis.reading.requests import Outcome, Work
+from zerostate.trace_analysis.reading.roles import operation_name
 
 
 class _SpanClass(NamedTuple):

@@ -17,9 +17,9 @@ from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics, Connection
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, OperationMetrics
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.requests.model import Outcome, Work
-from zerostate.trace_analysis.requests.roles import is_health_check
-from zerostate.trace_analysis.service_names import qualified_name
+from zerostate.trace_analysis.reading.requests import Outcome, Work
+from zerostate.trace_analysis.reading.roles import is_health_check
+from zerostate.trace_analysis.reading.service_names import qualified_name
 
 _TO_PEERS: Final = (Connection.DATABASE, Connection.EXTERNAL)
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from zerostate.stack.store import StoredSpan
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.units import NS_PER_S
 
 MAX_LATENCY_NS: Final = NS_PER_S

@@ -17,7 +17,7 @@ from zerostate.stack.store import Reader
 from zerostate.stack.store.model.records import END_OF_TIME_NS
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.store.writing.failure_log import FailureLog
-from zerostate.trace_analysis.span_state import SpanState
+from zerostate.trace_analysis.reading.span_state import SpanState
 from zerostate.units import NS_PER_S
 
 FILE_NAME: Final = "running-spans.json"

@@ -38,7 +38,7 @@ from zerostate.stack.store.reader_adapter import (
     adapt_reader,
 )
 from zerostate.stack.traceql.syntax import Expression
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
 
 
 @final

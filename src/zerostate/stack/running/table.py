@@ -9,7 +9,7 @@ from zerostate.clock import Clock, SystemClock
 from zerostate.stack.otlp import decode_protobuf
 from zerostate.stack.otlp.running_reports import SpanKey
 from zerostate.stack.store import StoredSpan, traces_of
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.units import NS_PER_S
 
 MAX_SPANS: Final = 10_000

@@ -18,9 +18,9 @@ from zerostate.stack.selection.schemas import TraceQueries
 from zerostate.stack.selection.trace_sample import quoted
 from zerostate.stack.store import CallMetrics, Connection
 from zerostate.stack.store.aggregates.call_metrics import OTHER_PEERS
-from zerostate.trace_analysis.conventions import PEER_KEYS, QUEUE
-from zerostate.trace_analysis.query_text import any_of, escaped
-from zerostate.trace_analysis.requests.senders import conditions as senders
+from zerostate.trace_analysis.reading import conditions as senders
+from zerostate.trace_analysis.reading.query_text import any_of, escaped
+from zerostate.trace_analysis.reading.tables.conventions import PEER_KEYS, QUEUE
 
 _MAX_PEERS: Final = 3
 """Keeps a query within the length limit of a URL."""

@@ -23,7 +23,7 @@ from zerostate.trace_analysis.incidents.grouping.affected import (
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
-from zerostate.trace_analysis.query_text import any_of
+from zerostate.trace_analysis.reading.query_text import any_of
 from zerostate.units import NS_PER_S
 
 _STARTS_WORK: Final = '(kind != client || span:parentID = "")'

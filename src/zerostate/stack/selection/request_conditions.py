@@ -3,13 +3,13 @@
 from collections.abc import Iterable
 
 from zerostate.stack.selection.trace_sample import quoted
-from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.query_text import any_of, has_any
-from zerostate.trace_analysis.requests import conventions as role_keys
-from zerostate.trace_analysis.requests.model import MIN_ABANDONED_NS
-from zerostate.trace_analysis.requests.roles import FIELD_NAME, rejection
-from zerostate.trace_analysis.requests.senders import conditions as senders
-from zerostate.trace_analysis.sender_conventions import CALLER_LEFT_STATUS
+from zerostate.trace_analysis.reading import conditions as senders
+from zerostate.trace_analysis.reading.query_text import any_of, has_any
+from zerostate.trace_analysis.reading.requests import MIN_ABANDONED_NS
+from zerostate.trace_analysis.reading.roles import FIELD_NAME, rejection
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables import role_keys
+from zerostate.trace_analysis.reading.tables.dialects import CALLER_LEFT_STATUS
 
 
 def served(*, is_respelled: bool = False) -> str:

@@ -10,15 +10,15 @@ from zerostate.stack.selection.schemas import TraceQueries
 from zerostate.stack.selection.trace_sample import quoted
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import OTHER_OPERATIONS
-from zerostate.trace_analysis.conventions import MIN_WAIT_NS, PROBE_NAMES
-from zerostate.trace_analysis.query_text import any_of, escaped
-from zerostate.trace_analysis.requests.roles import ID_IN_NAME, MAX_NAME_CHARS
-from zerostate.trace_analysis.requests.senders import conditions as senders
-from zerostate.trace_analysis.service_names import (
+from zerostate.trace_analysis.reading import conditions as senders
+from zerostate.trace_analysis.reading.query_text import any_of, escaped
+from zerostate.trace_analysis.reading.roles import ID_IN_NAME, MAX_NAME_CHARS
+from zerostate.trace_analysis.reading.service_names import (
     environment_condition,
     service_condition,
     spelling_condition,
 )
+from zerostate.trace_analysis.reading.tables.conventions import MIN_WAIT_NS, PROBE_NAMES
 
 MARKED: Final = "status = error"
 SERVED: Final = request_conditions.served()

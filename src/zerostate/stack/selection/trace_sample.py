@@ -14,7 +14,7 @@ from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import Expression, Filter
-from zerostate.trace_analysis.service_names import (
+from zerostate.trace_analysis.reading.service_names import (
     environment_condition,
     selects,
     service_condition,

@@ -10,9 +10,9 @@ import numpy as np
 from zerostate.stack.store import Reader
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.reader_adapter import adapt_reader
-from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
-from zerostate.trace_analysis.incidents.measure.spans import Array, Spans
-from zerostate.trace_analysis.requests.model import Outcome
+from zerostate.trace_analysis.reading.columns.requests import RequestColumns
+from zerostate.trace_analysis.reading.columns.spans import Array, Spans
+from zerostate.trace_analysis.reading.requests import Outcome
 
 _BATCH_TRACES: Final = 500
 """The traces that are read together. Their columns take a few megabytes."""

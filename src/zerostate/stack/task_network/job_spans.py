@@ -21,7 +21,7 @@ from zerostate.stack.otlp import AnyValue, StatusCode
 from zerostate.stack.store import StoredSpan
 from zerostate.stack.task_network.job_time import Interval, split
 from zerostate.stack.task_network.schemas import JobTaskState, Peer, Phase, RunState
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,7 +30,7 @@ from zerostate.stack.task_network.schemas import (
     ProgramPhase,
     TaskError,
 )
-from zerostate.trace_analysis.peer_names import recorded_names
+from zerostate.trace_analysis.labels.peer_names import recorded_names
 from zerostate.units import NS_PER_S
 
 STRAGGLER_RATIO: Final = 3

@@ -27,7 +27,11 @@ from zerostate.telemetry.recorder.detail import SpanDetail, SpanEvent
 from zerostate.telemetry.recorder.open_spans import OpenSpans
 from zerostate.telemetry.recorder.warn_once import OnceLogger
 from zerostate.telemetry.runtime import native
-from zerostate.trace_analysis.profiles import PROFILE_EVENT, UNSAMPLED_S, encode_profile
+from zerostate.trace_analysis.timing.profiles import (
+    PROFILE_EVENT,
+    UNSAMPLED_S,
+    encode_profile,
+)
 from zerostate.units import NS_PER_S
 
 THRESHOLD_S: Final = UNSAMPLED_S

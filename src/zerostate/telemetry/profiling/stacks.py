@@ -9,7 +9,7 @@ from contextlib import suppress
 from types import CodeType, FrameType
 from typing import Final, TypeAlias, final
 
-from zerostate.trace_analysis.profiles import (
+from zerostate.trace_analysis.timing.profiles import (
     MAX_DEPTH,
     MAX_STACKS,
     Frame,

@@ -6,12 +6,8 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, final
 
-from zerostate.trace_analysis.clock_skew import (
-    MIN_SKEW_NS,
-    TimedSpan,
-    clock_offsets,
-    parents_first,
-)
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan, parents_first
+from zerostate.trace_analysis.timing.clock_skew import MIN_SKEW_NS, clock_offsets
 
 
 class Step(NamedTuple):

@@ -4,11 +4,11 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterator
 from typing import Final
 
-from zerostate.trace_analysis.call_status import status_of
-from zerostate.trace_analysis.calls import CallKind
-from zerostate.trace_analysis.conventions import TOOL_RESULT, first_text
 from zerostate.trace_analysis.findings.finding import Finding, FindingKind, finding_of
-from zerostate.trace_analysis.span_tree import SpanTree
+from zerostate.trace_analysis.reading.call_status import status_of
+from zerostate.trace_analysis.reading.calls import CallKind
+from zerostate.trace_analysis.reading.tables.conventions import TOOL_RESULT, first_text
+from zerostate.trace_analysis.timing.span_tree import SpanTree
 from zerostate.units import format_duration
 
 MIN_REPEATED_TOOL_CALLS: Final = 3

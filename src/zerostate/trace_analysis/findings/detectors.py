@@ -11,16 +11,16 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final
 
-from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.call_peers import Peer
-from zerostate.trace_analysis.call_status import Fault, status_of
-from zerostate.trace_analysis.calls import CallKind
-from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.findings.agents import agent_loops
 from zerostate.trace_analysis.findings.finding import Finding, FindingKind, finding_of
-from zerostate.trace_analysis.readable_names import readable_name
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
-from zerostate.trace_analysis.span_tree import SpanTree
+from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.reading.call_peers import Peer
+from zerostate.trace_analysis.reading.call_status import Fault, status_of
+from zerostate.trace_analysis.reading.calls import CallKind
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables.conventions import first_text
+from zerostate.trace_analysis.timing.span_tree import SpanTree
 from zerostate.units import NS_PER_MS, format_duration
 
 MANY_CALLS: Final = 10

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from zerostate.trace_analysis.readable_names import MAX_CHARS, readable_name
-from zerostate.trace_analysis.span_tree import SpanTree
-from zerostate.trace_analysis.statements.folding import fold_repetitions
+from zerostate.trace_analysis.labels.readable_names import MAX_CHARS, readable_name
+from zerostate.trace_analysis.reading.statements.folding import fold_repetitions
+from zerostate.trace_analysis.timing.span_tree import SpanTree
 
 MAX_SUBJECT_CHARS: Final = 300
 

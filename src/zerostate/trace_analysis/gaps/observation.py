@@ -7,15 +7,20 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import unquote
 
-from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis.calls import CallKind, call_of, queue_of
-from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.findings.detectors import missing_spans
 from zerostate.trace_analysis.gaps.kinds import GapKind
-from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS
-from zerostate.trace_analysis.requests.model import AnalysedSpan, Outcome, Request, Work
-from zerostate.trace_analysis.requests.roles import DROPPED, is_health_check, rejection
-from zerostate.trace_analysis.span_tree import SpanTree
+from zerostate.trace_analysis.reading.calls import CallKind, call_of, queue_of
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS
+from zerostate.trace_analysis.reading.requests import (
+    AnalysedSpan,
+    Outcome,
+    Request,
+    Work,
+)
+from zerostate.trace_analysis.reading.roles import DROPPED, is_health_check, rejection
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables.conventions import first_text
+from zerostate.trace_analysis.timing.span_tree import SpanTree
 
 RESOURCE_KEYS: Final = {
     GapKind.VERSION: ORIGIN_KEYS["version"],

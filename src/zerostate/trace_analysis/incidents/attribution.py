@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes.episode import Cause, Example, kind_of
 from zerostate.trace_analysis.incidents.episodes.revisions import causes_named_by
@@ -29,7 +28,6 @@ from zerostate.trace_analysis.incidents.measure.log_templates import (
 )
 from zerostate.trace_analysis.incidents.measure.saturation import Meters
 from zerostate.trace_analysis.incidents.measure.scales import Scale
-from zerostate.trace_analysis.incidents.measure.spans import Array, Spans, find, roots
 from zerostate.trace_analysis.incidents.measure.statistics import evidence, median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
@@ -43,6 +41,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_SHARE,
     TAIL_QUANTILE,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array, Spans, find, roots
+from zerostate.trace_analysis.reading.tables import conventions
 
 MAX_CAUSES: Final = 10
 MIN_EVIDENCE: Final = 5.0

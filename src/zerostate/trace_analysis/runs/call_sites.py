@@ -8,8 +8,8 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from zerostate._base.run_files import TEST_FILE
-from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.source_lines import Frame, frame_of
+from zerostate.trace_analysis.reading.source_lines import Frame, frame_of
+from zerostate.trace_analysis.reading.tables.conventions import first_text
 
 MAX_CALLERS: Final = 2
 """The callers of a location that are reported."""

@@ -14,9 +14,6 @@ from zerostate._base.run_files import (
     TEST_NAME,
     TEST_STATUS,
 )
-from zerostate.trace_analysis.call_status import status_of
-from zerostate.trace_analysis.calls import call_of
-from zerostate.trace_analysis.conventions import first_text
 from zerostate.trace_analysis.error_groups.fingerprint import (
     named_type,
     root_cause,
@@ -24,12 +21,16 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
 )
 from zerostate.trace_analysis.findings.detectors import MANY_CALLS, find_problems
 from zerostate.trace_analysis.findings.finding import FindingKind
-from zerostate.trace_analysis.requests.model import (
+from zerostate.trace_analysis.reading.call_status import status_of
+from zerostate.trace_analysis.reading.calls import call_of
+from zerostate.trace_analysis.reading.requests import (
     OUTSIDE_REQUESTS,
     AnalysedSpan,
     Outcome,
     Work,
 )
+from zerostate.trace_analysis.reading.source_lines import Frame
+from zerostate.trace_analysis.reading.tables.conventions import first_text
 from zerostate.trace_analysis.runs.call_sites import (
     Site,
     Stack,
@@ -37,8 +38,7 @@ from zerostate.trace_analysis.runs.call_sites import (
     stack_of,
 )
 from zerostate.trace_analysis.runs.subjects import Subject, stable_text, subject_of
-from zerostate.trace_analysis.source_lines import Frame
-from zerostate.trace_analysis.span_tree import SpanTree
+from zerostate.trace_analysis.timing.span_tree import SpanTree
 
 THE_TEST: Final = "the test"
 """The subject of a test's own failure."""

@@ -5,8 +5,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from zerostate.trace_analysis.conventions import first_text
-from zerostate.trace_analysis.profiles import (
+from zerostate.trace_analysis.reading.tables.conventions import first_text
+from zerostate.trace_analysis.runs.differences import Change
+from zerostate.trace_analysis.runs.executions import Execution, Run, RunSpan
+from zerostate.trace_analysis.timing.profiles import (
     PROFILE_EVENT,
     UNSAMPLED_S,
     Profile,
@@ -15,9 +17,7 @@ from zerostate.trace_analysis.profiles import (
     grown_line,
     own_line,
 )
-from zerostate.trace_analysis.runs.differences import Change
-from zerostate.trace_analysis.runs.executions import Execution, Run, RunSpan
-from zerostate.trace_analysis.span_tree import SpanTree
+from zerostate.trace_analysis.timing.span_tree import SpanTree
 from zerostate.units import NS_PER_S, format_duration
 
 _MIN_SHARE: Final = 0.25

@@ -4,8 +4,11 @@ import re
 from typing import Final, NamedTuple
 
 from zerostate._base.caches import memoise
-from zerostate.trace_analysis.calls import Call, CallKind
-from zerostate.trace_analysis.statements.folding import fold_repetitions, fold_values
+from zerostate.trace_analysis.reading.calls import Call, CallKind
+from zerostate.trace_analysis.reading.statements.folding import (
+    fold_repetitions,
+    fold_values,
+)
 
 _CACHE_BYTES: Final = 8 * 10**6
 """Enough for the templates of a large test suite."""

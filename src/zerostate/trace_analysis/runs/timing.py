@@ -9,18 +9,15 @@ import numpy as np
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
 from zerostate.trace_analysis.incidents.measure.scales import TIME
-from zerostate.trace_analysis.incidents.measure.spans import (
-    Origin,
-    Shape,
-    SpanRecord,
-    Spans,
-    span_keys,
-)
 from zerostate.trace_analysis.incidents.measure.statistics import is_increase, median
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,
     MIN_REQUEST_SLOWDOWN,
 )
+from zerostate.trace_analysis.reading.columns.spans import SpanRecord, Spans, span_keys
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.shape import Shape
+from zerostate.trace_analysis.reading.span_kind import Kind
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind
 from zerostate.trace_analysis.runs.executions import (
     Execution,
@@ -31,7 +28,6 @@ from zerostate.trace_analysis.runs.executions import (
 from zerostate.trace_analysis.runs.slower_lines import with_grown_line
 from zerostate.trace_analysis.runs.subjects import stable_text
 from zerostate.trace_analysis.runs.summaries import Summary
-from zerostate.trace_analysis.span_kind import Kind
 from zerostate.units import NS_PER_S
 
 _SINGLE_TIME: Final = TIME._replace(margin=0.2)

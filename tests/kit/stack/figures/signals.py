@@ -19,7 +19,7 @@ from kit.stack.figures.statements import expect
 from kit.stack.reasons import FAULT, failing, logged, metric, thrown
 from kit.stack.recording import Recording
 from zerostate.stack.otlp import Event
-from zerostate.trace_analysis import profiles
+from zerostate.trace_analysis.timing import profiles
 
 _PROCESS = {"container.id": "c", "telemetry.sdk.language": "python"}
 _FRAME = profiles.Frame("view", "app.py", 7, is_application=True, source="work()")

@@ -11,7 +11,7 @@ from unit.stack.requests.test_stored_requests import _settle, _totals
 from zerostate.stack.derived.request_counts import Histogram, Key, RequestCounts, View
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.aggregates.span_metrics import Durations, Exemplar
-from zerostate.trace_analysis.requests.model import Outcome, Work
+from zerostate.trace_analysis.reading.requests import Outcome, Work
 
 _KEY = Key(
     service="api",

@@ -9,7 +9,7 @@ from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.temp_store import query_client
 from zerostate.stack.otlp import SpanKind
 from zerostate.testing import FakeClock
-from zerostate.trace_analysis.conventions import NETWORK_SCOPE
+from zerostate.trace_analysis.reading.tables.conventions import NETWORK_SCOPE
 
 
 def peer(name, *spans):

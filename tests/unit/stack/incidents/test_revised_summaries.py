@@ -8,7 +8,7 @@ from kit.stack.incidents import expire, seconds, watched
 from kit.stack.recording import Recording, http
 from zerostate.stack.incidents import summariser
 from zerostate.stack.otlp import SpanKind
-from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
+from zerostate.trace_analysis.reading.columns.requests import RequestColumns
 
 _UPGRADE_S = 3_000
 _END_S = 3_600

@@ -15,7 +15,7 @@ from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.alerts.silences import Silences
 from zerostate.trace_analysis.incidents.lifecycle.incident import short_hash
-from zerostate.trace_analysis.service_directory import Lifetime, ServiceDirectory
+from zerostate.trace_analysis.labels.service_directory import Lifetime, ServiceDirectory
 
 _SHOP = {"service.namespace": "shop"}
 

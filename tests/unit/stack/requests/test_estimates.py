@@ -11,7 +11,7 @@ from zerostate.stack.store.aggregates.span_metrics import (
     Exemplar,
     OperationMetrics,
 )
-from zerostate.trace_analysis.requests.model import Outcome, Work
+from zerostate.trace_analysis.reading.requests import Outcome, Work
 
 _ROUTE = "POST /api"
 _SLOWEST = Exemplar(1_000, bytes(16), bytes(8))

@@ -8,7 +8,7 @@ from zerostate.stack.running import RunningIntake, RunningSpans
 from zerostate.stack.running.readers import LiveReader
 from zerostate.stack.store import MemoryStore
 from zerostate.testing import FakeClock
-from zerostate.trace_analysis.critical_path import critical_path, time_on_path
+from zerostate.trace_analysis.timing.critical_path import critical_path, time_on_path
 
 
 async def unprocessed(body):

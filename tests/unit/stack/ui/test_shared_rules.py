@@ -22,11 +22,11 @@ from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS
 from zerostate.stack.traceql.syntax import Field, SpansetExpression
 from zerostate.stack.traceql.tokens import tokens
 from zerostate.stack.ui.routes import _VIEWS
-from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.error_groups.fingerprint import root_cause
-from zerostate.trace_analysis.readable_names import readable_name
-from zerostate.trace_analysis.requests.model import OUTSIDE_REQUESTS
-from zerostate.trace_analysis.self_time import self_times_ns
+from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.reading.requests import OUTSIDE_REQUESTS
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
+from zerostate.trace_analysis.timing.self_time import self_times_ns
 from zerostate.units import format_duration
 
 RULES = json.loads(Path(__file__).with_name("shared_rules.json").read_bytes())

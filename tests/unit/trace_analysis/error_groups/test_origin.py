@@ -2,8 +2,8 @@
 
 import pytest
 
-from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.error_groups.origin import SpanOutcome, error_origin
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
 from zerostate.units import NS_PER_MS
 
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from zerostate.trace_analysis.clock_skew import TimedSpan
 from zerostate.trace_analysis.findings.detectors import find_problems
-from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.span_tree import SpanTree
+from zerostate.trace_analysis.reading.requests import AnalysedSpan
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
+from zerostate.trace_analysis.timing.span_tree import SpanTree
 
 MS = 1_000_000
 

@@ -7,12 +7,11 @@ from typing import Final, cast
 
 from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
 from zerostate.stack.store import SpanOrigin, StoredSpan, Trace, separate_shared_ids
-from zerostate.trace_analysis.clock_skew import (
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan, parents_first
+from zerostate.trace_analysis.timing.clock_skew import (
     MIN_SKEW_NS,
-    TimedSpan,
     clock_offsets,
     host_of,
-    parents_first,
 )
 from zerostate.units import format_duration
 

@@ -8,7 +8,7 @@ from typing import Final
 from zerostate.stack.store import MetricsQuery, Reader, StoredSpan, Trace, summary_of
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.service_names import service_names
+from zerostate.trace_analysis.reading.service_names import service_names
 
 _COLLISION_MARGIN_MINUTES: Final = 60
 """Margin around the listed traces within which services can collide."""

@@ -41,8 +41,8 @@ from zerostate.stack.store.aggregates.span_metrics import (
     MINUTE_NS,
     bucket_lower_bound_ns,
 )
-from zerostate.trace_analysis.requests.model import Work
-from zerostate.trace_analysis.requests.roles import operation_name
+from zerostate.trace_analysis.reading.requests import Work
+from zerostate.trace_analysis.reading.roles import operation_name
 from zerostate.units import NS_PER_US
 
 ROWS_PER_OCTAVE: Final = 4

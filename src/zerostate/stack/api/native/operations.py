@@ -49,8 +49,8 @@ from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Rea
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.trace_analysis.requests.model import Work
-from zerostate.trace_analysis.requests.roles import (
+from zerostate.trace_analysis.reading.requests import Work
+from zerostate.trace_analysis.reading.roles import (
     ID_IN_NAME,
     MAX_NAME_CHARS,
     is_health_check,

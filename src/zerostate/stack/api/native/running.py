@@ -21,8 +21,8 @@ from zerostate.stack.running.readers import decode_rows
 from zerostate.stack.running.table import MAX_SPANS, RunningSpans, SpanReport
 from zerostate.stack.store import StoredSpan
 from zerostate.stack.store.model.service_identity import Service, plain_names
-from zerostate.trace_analysis.span_state import SpanState
-from zerostate.trace_analysis.span_summary import summary_of
+from zerostate.trace_analysis.labels.span_summary import summary_of
+from zerostate.trace_analysis.reading.span_state import SpanState
 from zerostate.units import NS_PER_S
 
 DEFAULT_LIMIT: Final = 100

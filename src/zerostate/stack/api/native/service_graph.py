@@ -45,9 +45,9 @@ from zerostate.stack.store import (
     Reader,
 )
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.trace_analysis.conventions import STATEMENT
-from zerostate.trace_analysis.query_text import field_of
-from zerostate.trace_analysis.requests.model import Work
+from zerostate.trace_analysis.reading.query_text import field_of
+from zerostate.trace_analysis.reading.requests import Work
+from zerostate.trace_analysis.reading.tables.conventions import STATEMENT
 
 _PLAIN_KEYS: Final = [key for key in STATEMENT if field_of(key) == f"span.{key}"]
 """Clients of earlier releases insert these keys into TraceQL without quotes."""

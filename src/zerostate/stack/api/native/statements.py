@@ -17,16 +17,13 @@ from zerostate.stack.derived.digest_table import LENGTHS, PERIOD_MINUTES
 from zerostate.stack.statements.schemas import QueryEndpoint, RankedQueries, RankedQuery
 from zerostate.stack.statements.stored import StoredStatements
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, minutes_of
-from zerostate.trace_analysis.incidents.measure.arrays import combine
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statement_counts import (
     StatementCounts,
     sum_by,
 )
-from zerostate.trace_analysis.service_names import (
-    selects,
-    service_names,
-)
+from zerostate.trace_analysis.reading.columns.arrays import combine
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.service_names import selects, service_names
 from zerostate.units import NS_PER_US
 
 MAX_QUERIES: Final = 100

@@ -44,7 +44,7 @@ from zerostate.stack.traceql.syntax import (
     Unary,
     Value,
 )
-from zerostate.trace_analysis.profiles import PROFILE_PREFIX
+from zerostate.trace_analysis.timing.profiles import PROFILE_PREFIX
 
 MAX_VALUES: Final = 10_000
 """Maximum names or values per response, most frequent first; twice Grafana's usual limit."""

@@ -21,8 +21,8 @@ from zerostate.stack.store.model.records import StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.model.shared_ids import separate_shared_ids
-from zerostate.trace_analysis.call_peers import Peer
-from zerostate.trace_analysis.calls import (
+from zerostate.trace_analysis.reading.call_peers import Peer
+from zerostate.trace_analysis.reading.calls import (
     TimedCall,
     duplicate_calls,
     is_driver_step,

@@ -9,7 +9,10 @@ from typing import Final, Protocol, runtime_checkable
 import pyarrow as pa
 
 from zerostate.stack.store.model.logs import LogQuery
-from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS, NAMESPACE_KEY
+from zerostate.trace_analysis.reading.service_names import (
+    ENVIRONMENT_KEYS,
+    NAMESPACE_KEY,
+)
 
 EXCEPTION_KEYS: Final = ("exception.type", "exception.message")
 """A log record reports an exception if one of these attributes is a non-empty string."""

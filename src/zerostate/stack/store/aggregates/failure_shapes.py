@@ -24,7 +24,17 @@ from zerostate.semconv.attributes import PEER_NAME, STDERR
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.model.records import StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
-from zerostate.trace_analysis.conventions import (
+from zerostate.trace_analysis.error_groups.fingerprint import (
+    ERROR_CLASS,
+    FRAME_LINE,
+    SCHEMA_OBJECT,
+    normalise_message,
+)
+from zerostate.trace_analysis.reading.service_names import (
+    ENVIRONMENT_KEYS,
+    NAMESPACE_KEY,
+)
+from zerostate.trace_analysis.reading.tables.conventions import (
     MIN_WAIT_NS,
     PEER_KEYS,
     ROUTE,
@@ -34,18 +44,11 @@ from zerostate.trace_analysis.conventions import (
     first_of,
     first_text,
 )
-from zerostate.trace_analysis.error_groups.fingerprint import (
-    ERROR_CLASS,
-    FRAME_LINE,
-    SCHEMA_OBJECT,
-    normalise_message,
-)
-from zerostate.trace_analysis.sender_conventions import (
+from zerostate.trace_analysis.reading.tables.dialects import (
     PATH_SPELLINGS,
     ROUTE_SPELLINGS,
     STATUS_SPELLINGS,
 )
-from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS, NAMESPACE_KEY
 
 LEVELS: Final = ("by_operation", "by_frames", "by_message")
 

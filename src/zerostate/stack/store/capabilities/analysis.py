@@ -25,7 +25,7 @@ from zerostate.stack.traceql.syntax import (
     Type,
     Unary,
 )
-from zerostate.trace_analysis.trace_title import Title
+from zerostate.trace_analysis.labels.trace_title import Title
 from zerostate.units import NS_PER_S
 
 TIMEOUT: Final = "analysis timeout"

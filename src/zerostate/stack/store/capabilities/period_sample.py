@@ -23,9 +23,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.trace_analysis.incidents.measure.arrays import combine
-from zerostate.trace_analysis.incidents.measure.spans import Array, span_keys
-from zerostate.trace_analysis.requests.roles import ID_IN_NAME
+from zerostate.trace_analysis.reading.columns.arrays import combine
+from zerostate.trace_analysis.reading.columns.spans import Array, span_keys
+from zerostate.trace_analysis.reading.roles import ID_IN_NAME
 from zerostate.units import NS_PER_S
 
 BUCKET_BITS: Final = 16

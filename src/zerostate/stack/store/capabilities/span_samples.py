@@ -25,12 +25,9 @@ from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.model.records import END_OF_TIME_NS, SpanOrigin, StoredSpan
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.standard_spans import facts_of
-from zerostate.trace_analysis.incidents.measure.spans import (
-    Origin,
-    Shape,
-    SpanRecord,
-    Spans,
-)
+from zerostate.trace_analysis.reading.columns.spans import SpanRecord, Spans
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.shape import Shape
 
 BUCKETS: Final = 2**BUCKET_BITS
 """The last two bytes of a trace id are its bucket. Samplers decide by the bytes before."""

@@ -8,8 +8,8 @@ from typing import Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate.trace_analysis.statements.masking import NUMBER
-from zerostate.trace_analysis.statements.statement import MAX_SQL_CHARS
+from zerostate.trace_analysis.reading.statements.masking import NUMBER
+from zerostate.trace_analysis.reading.statements.statement import MAX_SQL_CHARS
 
 _OPEN_STRING: Final = r"'(?:[^'\\]|\\[^'])*"
 _WORDS: Final = r"[\w .,:=%?]*"

@@ -41,7 +41,10 @@ from zerostate.stack.store.metrics.contract import (
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S, Accepted
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.writing.group_commit import GroupCommitQueue, Outcome
-from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS, NAMESPACE_KEY
+from zerostate.trace_analysis.reading.service_names import (
+    ENVIRONMENT_KEYS,
+    NAMESPACE_KEY,
+)
 from zerostate.units import NS_PER_S
 
 _GROUP_BYTES: Final = 4 * 1024 * 1024

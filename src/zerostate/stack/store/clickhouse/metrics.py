@@ -20,7 +20,10 @@ from zerostate.stack.store.aggregates.span_metrics import (
 from zerostate.stack.store.clickhouse.stringify import KINDS, STATUSES
 from zerostate.stack.store.model.sampling_weight import CLICKHOUSE_WEIGHT
 from zerostate.stack.store.model.service_identity import plain_names
-from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS, NAMESPACE_KEY
+from zerostate.trace_analysis.reading.service_names import (
+    ENVIRONMENT_KEYS,
+    NAMESPACE_KEY,
+)
 
 _MIN_WRAPPED_DURATION: Final = 2**63
 """Threshold above which a stored duration is a negative value that has wrapped around."""

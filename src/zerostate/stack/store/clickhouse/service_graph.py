@@ -33,8 +33,12 @@ from zerostate.stack.store.clickhouse.metrics import (
 )
 from zerostate.stack.store.clickhouse.stringify import KINDS
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.call_peers import AUTHORITY_PATTERN, Peer
-from zerostate.trace_analysis.conventions import DRIVER_STEP_NAMES, PEER_KEYS, QUEUE
+from zerostate.trace_analysis.reading.call_peers import AUTHORITY_PATTERN, Peer
+from zerostate.trace_analysis.reading.tables.conventions import (
+    DRIVER_STEP_NAMES,
+    PEER_KEYS,
+    QUEUE,
+)
 
 SERIES_TYPE: Final = (
     f"Tuple(Tuple(String, String, UInt8, UInt8, UInt8, String), Tuple({SUMS_TYPE}))"

@@ -35,7 +35,8 @@ from zerostate.stack.store.queries.span_samples import (
     joined,
 )
 from zerostate.stack.traceql.syntax import Field, Intrinsic, Scope, Type
-from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Origin, Spans
+from zerostate.trace_analysis.reading.columns.spans import Spans
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin
 
 _RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in each)
 

@@ -30,8 +30,8 @@ from zerostate.stack.store.clickhouse.table import ClickHouseBackend
 from zerostate.stack.store.clickhouse.views import MINUTES
 from zerostate.stack.store.queries.backend import BackendSelection, BackendSnapshot
 from zerostate.stack.store.queries.span_samples import Run, SqlSamples
-from zerostate.trace_analysis.incidents.measure.spans import Spans
-from zerostate.trace_analysis.requests.roles import ID_IN_NAME
+from zerostate.trace_analysis.reading.columns.spans import Spans
+from zerostate.trace_analysis.reading.roles import ID_IN_NAME
 
 if TYPE_CHECKING:
     from zerostate.stack.store.clickhouse.selection import ClickHouseSelection

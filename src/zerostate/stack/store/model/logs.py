@@ -13,7 +13,7 @@ from zerostate.stack.store.model.records import (
     SpanOrigin,
 )
 from zerostate.stack.traceql.tags import TagCondition
-from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS
+from zerostate.trace_analysis.reading.service_names import ENVIRONMENT_KEYS
 
 
 @dataclass(frozen=True, slots=True)

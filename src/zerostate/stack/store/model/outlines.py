@@ -11,7 +11,8 @@ from zerostate.stack.store.model.dedup import completeness, copy_groups, correct
 from zerostate.stack.store.model.records import Label, StoredSpan
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.model.shared_ids import SpanIds, reassigned_ids
-from zerostate.trace_analysis.clock_skew import TimedSpan, host_of
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
+from zerostate.trace_analysis.timing.clock_skew import host_of
 
 
 class SpanOutline(NamedTuple):

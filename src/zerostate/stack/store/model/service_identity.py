@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from zerostate.stack.otlp import Resource, service_name
-from zerostate.trace_analysis.service_names import (
+from zerostate.trace_analysis.reading.service_names import (
     ENVIRONMENT_KEYS,
     NAMESPACE_KEY,
     qualified_name,

@@ -1,26 +1,23 @@
-"""Stored spans in the form in which analyses read them; see `senders.standard_form`."""
+"""Stored spans in the form in which analyses read them; see `reading.standard_form`."""
 
 from dataclasses import replace
 from typing import cast
 
 from zerostate.stack.otlp import Attributes, Event, Span, SpanKind, Status, StatusCode
 from zerostate.stack.store.model.records import StoredSpan
-from zerostate.trace_analysis.call_peers import Peer
-from zerostate.trace_analysis.conventions import (
-    CALLEE_ADDRESS,
-    EXCEPTION,
-    EXCEPTION_EVENT,
-)
-from zerostate.trace_analysis.requests.senders.error_records import (
-    exception_of,
-    is_error_event,
-)
-from zerostate.trace_analysis.requests.senders.standard_form import (
+from zerostate.trace_analysis.reading.call_peers import Peer
+from zerostate.trace_analysis.reading.error_records import exception_of, is_error_event
+from zerostate.trace_analysis.reading.standard_form import (
     SpanFacts,
     standard_form,
     with_event_facts,
 )
-from zerostate.trace_analysis.sender_conventions import EVENT_KEYS
+from zerostate.trace_analysis.reading.tables.conventions import (
+    CALLEE_ADDRESS,
+    EXCEPTION,
+    EXCEPTION_EVENT,
+)
+from zerostate.trace_analysis.reading.tables.dialects import EVENT_KEYS
 
 
 def facts_of(row: StoredSpan) -> SpanFacts:

@@ -13,10 +13,10 @@ from zerostate.stack.store.model.records import (
 )
 from zerostate.stack.store.model.shared_ids import separate_shared_ids
 from zerostate.stack.store.model.standard_spans import facts_of
-from zerostate.trace_analysis.clock_skew import TimedSpan
-from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.requests.senders.standard_form import SpanFacts
-from zerostate.trace_analysis.trace_title import Title, title_of
+from zerostate.trace_analysis.labels.trace_title import Title, title_of
+from zerostate.trace_analysis.reading.requests import AnalysedSpan
+from zerostate.trace_analysis.reading.standard_form import SpanFacts
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
 
 
 class TitleSpan(NamedTuple):

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.trace_analysis.clock_skew import TimedSpan
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
 
 
 def timed_spans_in(table: pa.Table) -> Sequence[TimedSpan]:

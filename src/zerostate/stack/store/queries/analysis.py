@@ -47,7 +47,7 @@ from zerostate.stack.traceql.syntax import (
     Literal,
     Type,
 )
-from zerostate.trace_analysis.trace_title import Title
+from zerostate.trace_analysis.labels.trace_title import Title
 from zerostate.units import NS_PER_US
 
 MAX_FAILED_TRACES: Final = 500_000

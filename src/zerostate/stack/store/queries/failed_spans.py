@@ -27,7 +27,6 @@ from zerostate.stack.store.model.sampling_weight import DUCKDB_WEIGHT
 from zerostate.stack.store.queries.backend import NO_COLUMNS, SPANS, Columns, Dialect
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope, Type
-from zerostate.trace_analysis.conventions import MIN_WAIT_NS, URL, USER
 from zerostate.trace_analysis.error_groups.fingerprint import (
     BLANK_LINES,
     ERROR_CLASS,
@@ -36,7 +35,11 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     VARIABLE,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import MAX_LINE_CHARS
-from zerostate.trace_analysis.service_names import ENVIRONMENT_KEYS, NAMESPACE_KEY
+from zerostate.trace_analysis.reading.service_names import (
+    ENVIRONMENT_KEYS,
+    NAMESPACE_KEY,
+)
+from zerostate.trace_analysis.reading.tables.conventions import MIN_WAIT_NS, URL, USER
 
 _FUNCTIONS: Final = {
     "duckdb": ("hash", "regexp_extract_all", "regexp_replace({}, 'g')"),

@@ -39,7 +39,7 @@ from zerostate.stack.traceql.syntax import (
     Scope,
     Type,
 )
-from zerostate.trace_analysis.service_names import NAMESPACE_KEY
+from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
 
 MAX_OUTLINES: Final = 1_000_000
 """Maximum number of outlines per trace: about 500 MB."""

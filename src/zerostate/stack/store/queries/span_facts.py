@@ -19,25 +19,25 @@ from zerostate.stack.store.capabilities.period_sample import (
 )
 from zerostate.stack.store.capabilities.statement_values import without_values
 from zerostate.stack.traceql.syntax import Attribute, Scope
-from zerostate.trace_analysis import conventions as keys
-from zerostate.trace_analysis import sender_conventions as senders
-from zerostate.trace_analysis.incidents.measure.arrays import combine
-from zerostate.trace_analysis.incidents.measure.spans import Array
-from zerostate.trace_analysis.requests.conventions import (
-    GRAPHQL_NAME,
-    GRAPHQL_PATH,
-    ROLE_KEYS,
-)
-from zerostate.trace_analysis.requests.roles import (
+from zerostate.trace_analysis.reading.columns.arrays import combine
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.roles import (
     FIELD_NAME,
     ID_IN_NAME,
     MAX_NAME_CHARS,
 )
-from zerostate.trace_analysis.requests.senders.standard_form import (
+from zerostate.trace_analysis.reading.standard_form import (
     DURATION_STEPS_NS,
     MAX_ERROR_CHARS,
 )
-from zerostate.trace_analysis.statements.statement import MAX_TEXT_CHARS
+from zerostate.trace_analysis.reading.statements.statement import MAX_TEXT_CHARS
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables import dialects as senders
+from zerostate.trace_analysis.reading.tables.role_keys import (
+    GRAPHQL_NAME,
+    GRAPHQL_PATH,
+    ROLE_KEYS,
+)
 
 SERVER_KEYS: Final = (
     *(

@@ -28,17 +28,17 @@ from zerostate.stack.store.queries.span_facts import (
     Readers,
     distinct_facts,
 )
-from zerostate.trace_analysis.incidents.measure.spans import (
+from zerostate.trace_analysis.reading.columns.spans import (
     SPAN,
     Array,
-    Origin,
-    Shape,
     Spans,
     keys_of,
     seconds_of,
     span_keys,
 )
-from zerostate.trace_analysis.requests.senders.standard_form import SpanFacts
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.shape import Shape
+from zerostate.trace_analysis.reading.standard_form import SpanFacts
 from zerostate.units import NS_PER_S
 
 MAX_SAMPLED_SPANS: Final = 1_000_000

@@ -17,21 +17,24 @@ from zerostate.stack.store.queries.backend import SPANS, BackendSnapshot, Measur
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.fields import INTRINSICS
 from zerostate.stack.traceql.syntax import Attribute, Field, Scope, Type
-from zerostate.trace_analysis.conventions import HTTP_STATUS, RPC_STATUS
-from zerostate.trace_analysis.requests.conventions import (
-    GRAPHQL_PATH,
-    PROCESS,
-    ROLE_KEYS,
-)
-from zerostate.trace_analysis.requests.model import AnalysedSpan
-from zerostate.trace_analysis.sender_conventions import EVENT_KEYS, STATUS_SPELLINGS
-from zerostate.trace_analysis.trace_title import (
+from zerostate.trace_analysis.labels.trace_title import (
     MAX_ENTRY_SPANS,
     TITLE_KEYS,
     Title,
     is_entry,
     needs_whole_trace,
     title_of,
+)
+from zerostate.trace_analysis.reading.requests import AnalysedSpan
+from zerostate.trace_analysis.reading.tables.conventions import HTTP_STATUS, RPC_STATUS
+from zerostate.trace_analysis.reading.tables.dialects import (
+    EVENT_KEYS,
+    STATUS_SPELLINGS,
+)
+from zerostate.trace_analysis.reading.tables.role_keys import (
+    GRAPHQL_PATH,
+    PROCESS,
+    ROLE_KEYS,
 )
 
 _MAX_READ_SPANS: Final = 10_000

@@ -10,7 +10,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.stack.otlp import AnyValue, StatusCode
 from zerostate.stack.store import StoredSpan
-from zerostate.trace_analysis.peer_names import recorded_names
+from zerostate.trace_analysis.labels.peer_names import recorded_names
 from zerostate.units import NS_PER_S
 
 SPAN_NAMES: Final = (spans.P2P_HEALTH_CHECK.name, spans.P2P_CONNECTION_CLOSE.name)

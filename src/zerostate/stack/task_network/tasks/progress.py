@@ -4,7 +4,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv.task_phases import EXECUTOR_PHASES, PHASES, phase_span
 from zerostate.stack.task_network.schemas import TaskProgress
 from zerostate.trace_analysis.error_groups.program_errors import message_lines
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.verification.span_selection import result_spans
 from zerostate.verification.traces import Trace, TraceSpan
 

@@ -10,8 +10,8 @@ from zerostate.semconv.model import SpanSpec
 from zerostate.stack.task_network.schemas import Peer, TaskError, TaskState, TaskSummary
 from zerostate.stack.task_network.tasks.progress import progress_of
 from zerostate.trace_analysis.error_groups.program_errors import message_lines
-from zerostate.trace_analysis.peer_names import recorded_names, with_names
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE, SpanState
+from zerostate.trace_analysis.labels.peer_names import recorded_names, with_names
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
 from zerostate.units import NS_PER_S
 from zerostate.verification.field_comparison import judgement_of
 from zerostate.verification.reruns import RERUN_TEXT

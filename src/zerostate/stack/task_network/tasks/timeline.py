@@ -27,7 +27,7 @@ from zerostate.stack.task_network.tasks.summary import (
     services_of,
 )
 from zerostate.trace_analysis.error_groups.program_errors import message_lines
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE
 from zerostate.verification.traces import SpanEvent, Trace, TraceSpan
 
 MAX_ITEMS: Final = 200

@@ -11,13 +11,13 @@ from typing import NamedTuple, final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.measure.scales import Scale
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import (
     Shares,
     weighted_evidence,
 )
 from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 
 class SignificantWindow(NamedTuple):

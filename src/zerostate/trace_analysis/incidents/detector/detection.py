@@ -12,7 +12,6 @@ from typing import Final, final
 
 import numpy as np
 
-from zerostate.trace_analysis.conventions import NETWORK_CHECKS
 from zerostate.trace_analysis.incidents.detector import silences, traffic_loss
 from zerostate.trace_analysis.incidents.detector.alarms import (
     SignificantWindow,
@@ -34,7 +33,6 @@ from zerostate.trace_analysis.incidents.detector.records import IGNORED, Change,
 from zerostate.trace_analysis.incidents.detector.replacements import with_traced_calls
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.scales import Scale
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.summaries import (
     CELL,
@@ -60,6 +58,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     QUIET_S,
     STEP_S,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.tables.conventions import NETWORK_CHECKS
 
 _BATCH_CELLS: Final = 20_000
 """Short tracks are first tested together, which takes a fraction of the time."""

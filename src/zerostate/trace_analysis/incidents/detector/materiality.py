@@ -6,7 +6,6 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.scales import LEVELS_PER_OCTAVE
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import (
     quantile,
     rate_evidence,
@@ -21,6 +20,7 @@ from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.incidents.shared.decisions import requirement, rule
 from zerostate.trace_analysis.incidents.shared.thresholds import STEP_S
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 _MIN_LOGGED: Final = 10
 """The fewest records of a new error, and the factor by which a known one must multiply.

@@ -18,7 +18,6 @@ from zerostate.trace_analysis.incidents.detector.records import (
 from zerostate.trace_analysis.incidents.detector.replacements import replacement_s
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import MAX_LEVEL, Scale
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.summaries import (
     CELL,
@@ -30,6 +29,7 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
 )
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, min_rise, scale_of
 from zerostate.trace_analysis.incidents.shared import thresholds
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 
 def abnormal_of(

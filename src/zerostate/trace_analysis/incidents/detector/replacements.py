@@ -13,7 +13,6 @@ import numpy as np
 from zerostate.trace_analysis.incidents.detector.batch import StepBatch
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.summaries import (
     Flag,
     Summary,
@@ -22,6 +21,7 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
 )
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.thresholds import BASELINE_STEPS, QUIET_S
+from zerostate.trace_analysis.reading.columns.spans import Array, by_start
 
 _MIN_RESPONSES: Final = 20
 """A load balancer that still uses an address rarely skips it this many times in a row."""

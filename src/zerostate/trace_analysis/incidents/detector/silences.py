@@ -14,7 +14,6 @@ from zerostate.trace_analysis.incidents.detector.batch import StepBatch
 from zerostate.trace_analysis.incidents.detector.progress import ended
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress, Status
 from zerostate.trace_analysis.incidents.detector.traffic import silence_track
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import (
     Flag,
     has_flag,
@@ -24,6 +23,7 @@ from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import LOOKBACK_STEPS, STEP_S
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 RECENT_STEPS: Final = 12
 _LATEST_STEPS: Final = 3

@@ -8,10 +8,7 @@ from typing import Final, final
 
 import numpy as np
 
-from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.summaries import (
     OTHER_OPERATIONS,
     Flag,
@@ -19,7 +16,10 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     has_flag,
 )
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
-from zerostate.trace_analysis.requests.roles import is_health_check
+from zerostate.trace_analysis.reading.columns.arrays import encode
+from zerostate.trace_analysis.reading.columns.spans import Array, by_start
+from zerostate.trace_analysis.reading.roles import is_health_check
+from zerostate.trace_analysis.reading.tables import conventions
 
 _PRODUCTION: Final = re.compile(
     r"(?i)(?<!pre.)(?<!non.)(?<![a-z])(?:production|prod|prd|live)(?![a-z])"

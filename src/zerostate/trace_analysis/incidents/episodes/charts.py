@@ -6,11 +6,11 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, measured
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import as_requests
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.thresholds import BASELINE_S, STEP_S
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 MAX_POINTS: Final = 120
 

@@ -39,11 +39,6 @@ from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.saturation import Meters
 from zerostate.trace_analysis.incidents.measure.scales import WAIT
-from zerostate.trace_analysis.incidents.measure.spans import (
-    Array,
-    Origin,
-    span_keys,
-)
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import (
@@ -64,6 +59,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     QUIET_S,
     STEP_S,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array, span_keys
+from zerostate.trace_analysis.reading.origin import Origin
 
 MAX_CAUSES: Final = 5
 

@@ -21,7 +21,6 @@ from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import (
     Signal,
 )
-from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.search.suspect import PLACES, Mechanism
@@ -41,7 +40,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     QUIET_S,
     STALL_S,
 )
-from zerostate.trace_analysis.requests.roles import is_health_check
+from zerostate.trace_analysis.reading.columns.spans import Array, by_start
+from zerostate.trace_analysis.reading.roles import is_health_check
 
 _MIN_STOP_S: Final = 15
 _HELD_RATIO: Final = 0.9

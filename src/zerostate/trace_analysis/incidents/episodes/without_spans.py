@@ -15,7 +15,6 @@ from zerostate.trace_analysis.incidents.episodes.mechanisms import STATES
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.saturation import Meters
-from zerostate.trace_analysis.incidents.measure.spans import by_start
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import (
     FAILURES,
@@ -30,6 +29,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
     RESOLUTIONS_S,
 )
+from zerostate.trace_analysis.reading.columns.spans import by_start
 
 
 def episode_without_spans(

@@ -9,9 +9,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.traffic import is_probe
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
-from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.measure.user_requests import UserRequests
@@ -22,6 +20,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     ONSET_S,
     STEP_S,
 )
+from zerostate.trace_analysis.reading.columns.arrays import combine, encode
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 MAX_TRACES: Final = 200
 """A query for this many trace ids fits into the URL that a reverse proxy accepts."""

@@ -10,8 +10,6 @@ import numpy as np
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents.impact.losses import Loss, typical_delay_s
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
-from zerostate.trace_analysis.incidents.measure.arrays import encode
-from zerostate.trace_analysis.incidents.measure.spans import Array, find
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -24,6 +22,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     NOTICEABLE_S,
     STALL_S,
 )
+from zerostate.trace_analysis.reading.columns.arrays import encode
+from zerostate.trace_analysis.reading.columns.spans import Array, find
 
 _ALWAYS_NOTICED_S: Final = 3
 """This delay harms a request, however long that usually takes."""

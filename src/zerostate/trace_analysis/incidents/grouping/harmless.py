@@ -7,7 +7,6 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
@@ -24,6 +23,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     STALL_S,
     WARM_UP_S,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 _WARM_UP_REQUESTS: Final = 5
 """The requests of each operation that load its code, however long after the start they come."""

@@ -13,7 +13,6 @@ from zerostate.trace_analysis.incidents.measure.charges import (
     Signal,
     is_running,
 )
-from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.statistics import (
     median,
     regression,
@@ -28,6 +27,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_BASELINE,
     MOST_SHARE,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array, by_start
 
 _MIN_CORRELATION: Final = 0.8
 

@@ -13,12 +13,12 @@ from typing import Final, NamedTuple, Self
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     DAY_S,
     MIN_AFFECTED,
     MIN_GAP_RATIO,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 LONG_S: Final = 4 * 3_600
 """A longer run is continuous operation, and a longer pause is a night or a day off."""

@@ -18,7 +18,6 @@ from zerostate.trace_analysis.incidents.detector.traffic import (
 from zerostate.trace_analysis.incidents.holds.activity import LONG_S, Activity, Interval
 from zerostate.trace_analysis.incidents.holds.surroundings import Surroundings, cells_of
 from zerostate.trace_analysis.incidents.measure.charges import Series
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import (
     CELL,
     Flag,
@@ -34,6 +33,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_GAP_RATIO,
     RESOLUTIONS_S,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 PAST_STEP_S: Final = 600
 """The resolution at which earlier days are read."""

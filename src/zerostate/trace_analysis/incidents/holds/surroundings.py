@@ -14,9 +14,9 @@ from zerostate.trace_analysis.incidents.detector.traffic import (
     totals,
 )
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.summaries import Flag, has_flag
 from zerostate.trace_analysis.incidents.shared.thresholds import BASELINE_STEPS
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 _EDGES: Final = (Signal.TRANSIT, Signal.RECEIPT)
 

@@ -4,7 +4,6 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import rate_evidence
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.shared.decisions import Unmet, rule, unmet
@@ -17,6 +16,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_RISK_RATIO,
     ONSET_S,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 _MIN_RATIO: Final = 1.5
 """The load of a service varies by less than this from one minute to the next."""

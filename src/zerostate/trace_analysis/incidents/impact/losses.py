@@ -20,7 +20,6 @@ from zerostate.trace_analysis.incidents.impact.symptoms import (
 )
 from zerostate.trace_analysis.incidents.measure.charges import Series
 from zerostate.trace_analysis.incidents.measure.scales import TIME
-from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.statistics import (
     median,
     quantile,
@@ -39,6 +38,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     QUIET_S,
     STALL_S,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array, by_start
 
 MAX_SPARED: Final = 4
 """If a fault should have affected this many requests, chance spares all once in 50 times."""

@@ -12,11 +12,11 @@ from zerostate.trace_analysis.incidents.impact.sentences import typical
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact, shorten
 from zerostate.trace_analysis.incidents.shared.thresholds import MIN_FAILED_CHECKS
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 _MAX_MESSAGE_CHARS: Final = 200
 

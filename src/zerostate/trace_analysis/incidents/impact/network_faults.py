@@ -12,7 +12,6 @@ from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import TIME
-from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
@@ -28,7 +27,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     ONSET_S,
     STALL_S,
 )
-from zerostate.trace_analysis.peer_names import with_names
+from zerostate.trace_analysis.labels.peer_names import with_names
+from zerostate.trace_analysis.reading.columns.spans import Array, by_start
 
 STATES: Final = {
     "peer_lost": "disconnected",

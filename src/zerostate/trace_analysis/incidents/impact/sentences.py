@@ -14,11 +14,11 @@ from zerostate.trace_analysis.incidents.impact.symptoms import (
     makes_more_calls,
 )
 from zerostate.trace_analysis.incidents.measure.charges import Label, Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact, shorten_error
 from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 MAX_SUMMARY_CHARS: Final = 400
 

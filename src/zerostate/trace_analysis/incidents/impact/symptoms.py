@@ -13,7 +13,6 @@ from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.measure.charges import Label, Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import CALLS, TIME
-from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.summaries import as_requests
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
@@ -28,6 +27,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     ONSET_S,
     STALL_S,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array, by_start
 
 _MAX_SHARE_RATIO: Final = 10
 """A series takes part in the change of its pool unless its share is this much lower."""

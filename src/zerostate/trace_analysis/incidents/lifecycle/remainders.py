@@ -26,7 +26,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MINOR_RATIO,
     QUIET_S,
 )
-from zerostate.trace_analysis.service_names import denotes
+from zerostate.trace_analysis.reading.service_names import denotes
 
 _MIN_WEIGHTS: Final = {
     Effect.SLOW: thresholds.MIN_BASELINE,

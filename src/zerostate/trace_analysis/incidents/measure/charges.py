@@ -7,8 +7,9 @@ from typing import Final, NamedTuple, Self
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.measure.arrays import encode
-from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
+from zerostate.trace_analysis.reading.columns.arrays import encode
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.origin import Origin
 
 
 class Signal(StrEnum):

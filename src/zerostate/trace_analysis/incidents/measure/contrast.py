@@ -5,13 +5,13 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,
     MIN_BASELINE,
     MOST_SHARE,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 MIN_CONFINEMENT_EVIDENCE: Final = 8.0
 

@@ -5,14 +5,6 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis import conventions
-from zerostate.trace_analysis.calls import TimedCall, duplicate_calls
-from zerostate.trace_analysis.incidents.measure.arrays import (
-    combine,
-    encode,
-    largest_of,
-    union_lengths,
-)
 from zerostate.trace_analysis.incidents.measure.charges import (
     CHARGE,
     Charges,
@@ -20,19 +12,27 @@ from zerostate.trace_analysis.incidents.measure.charges import (
     Series,
     Signal,
 )
-from zerostate.trace_analysis.incidents.measure.requests import RequestColumns
-from zerostate.trace_analysis.incidents.measure.spans import (
+from zerostate.trace_analysis.reading.calls import TimedCall, duplicate_calls
+from zerostate.trace_analysis.reading.columns.arrays import (
+    combine,
+    encode,
+    largest_of,
+    union_lengths,
+)
+from zerostate.trace_analysis.reading.columns.requests import RequestColumns
+from zerostate.trace_analysis.reading.columns.spans import (
     MAX_DEPTH,
     Array,
-    Origin,
-    Shape,
     Spans,
     find,
     roots,
 )
-from zerostate.trace_analysis.requests.model import Work
-from zerostate.trace_analysis.span_kind import Kind
-from zerostate.trace_analysis.statements.statement import Cursor
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.requests import Work
+from zerostate.trace_analysis.reading.shape import Shape
+from zerostate.trace_analysis.reading.span_kind import Kind
+from zerostate.trace_analysis.reading.statements.statement import Cursor
+from zerostate.trace_analysis.reading.tables import conventions
 from zerostate.units import NS_PER_S
 
 _MAX_DETACHED_DEPTH: Final = 3

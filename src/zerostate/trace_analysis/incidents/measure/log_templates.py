@@ -9,16 +9,11 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.measure.charges import Series
 from zerostate.trace_analysis.incidents.measure.forest import request_keys
-from zerostate.trace_analysis.incidents.measure.spans import (
-    MAX_TEXT_CHARS,
-    Array,
-    Spans,
-    find,
-    keys_of,
-)
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.log_messages import message_of
+from zerostate.trace_analysis.reading.columns.spans import Array, Spans, find, keys_of
+from zerostate.trace_analysis.reading.log_messages import message_of
+from zerostate.trace_analysis.reading.shape import MAX_TEXT_CHARS
 
 _TEMPLATE_WORDS: Final = 6
 """Values usually follow the constant words of a message."""

@@ -5,10 +5,8 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import MAX_LEVEL, WAIT
-from zerostate.trace_analysis.incidents.measure.spans import Array, find
 from zerostate.trace_analysis.incidents.measure.summaries import (
     CELL,
     Summary,
@@ -17,6 +15,8 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     merge_cells,
 )
 from zerostate.trace_analysis.incidents.shared.thresholds import EXPORT_DELAY_S, STEP_S
+from zerostate.trace_analysis.reading.columns.arrays import encode
+from zerostate.trace_analysis.reading.columns.spans import Array, find
 
 MAX_WAIT_S: Final = 180
 """A message that waits longer counts as unconsumed, so no later span changes its cell."""

@@ -12,18 +12,12 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.conventions import NETWORK_CHECKS
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
-from zerostate.trace_analysis.incidents.measure.spans import (
-    Array,
-    PeerFacts,
-    Shape,
-    Spans,
-    find,
-    roots,
-)
-from zerostate.trace_analysis.span_kind import Kind
+from zerostate.trace_analysis.reading.columns.spans import Array, Spans, find, roots
+from zerostate.trace_analysis.reading.shape import PeerFacts, Shape
+from zerostate.trace_analysis.reading.span_kind import Kind
+from zerostate.trace_analysis.reading.tables.conventions import NETWORK_CHECKS
 
 TASK: Final = "task.run"
 RESULT: Final = "task.result"

@@ -8,11 +8,20 @@ from typing import Final, NamedTuple, final
 
 import numpy as np
 
-from zerostate.trace_analysis.conventions import UNKNOWN_SERVICE, first_text
 from zerostate.trace_analysis.incidents.measure.selectors import shared_attributes
-from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
 from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
-from zerostate.trace_analysis.metric_conventions import METERS, Meter, Resource, Unit
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.tables.conventions import (
+    UNKNOWN_SERVICE,
+    first_text,
+)
+from zerostate.trace_analysis.reading.tables.metric_conventions import (
+    METERS,
+    Meter,
+    Resource,
+    Unit,
+)
 
 STALLING: Final = (
     Resource.THROTTLING,

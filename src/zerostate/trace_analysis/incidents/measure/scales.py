@@ -4,7 +4,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 LEVELS_PER_OCTAVE: Final = 4
 MAX_LEVEL: Final = 79

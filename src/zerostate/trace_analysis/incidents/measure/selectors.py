@@ -4,8 +4,8 @@ import json
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from zerostate.trace_analysis.conventions import OBJECT_NAME, first_of
-from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS
+from zerostate.trace_analysis.reading.tables.conventions import OBJECT_NAME, first_of
 
 _FIELDS: Final = ("environment", "namespace", "instance", "process", "host", "version")
 _ORIGIN_KEYS: Final = [key for field in _FIELDS for key in ORIGIN_KEYS[field]]

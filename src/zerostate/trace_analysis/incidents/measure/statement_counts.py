@@ -7,14 +7,10 @@ from typing import Final, NamedTuple, Self
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.measure.arrays import (
-    combine,
-    encode,
-    largest_of,
-)
 from zerostate.trace_analysis.incidents.measure.forest import queries_of
-from zerostate.trace_analysis.incidents.measure.spans import Array, Spans, span_keys
-from zerostate.trace_analysis.requests.model import Work
+from zerostate.trace_analysis.reading.columns.arrays import combine, encode, largest_of
+from zerostate.trace_analysis.reading.columns.spans import Array, Spans, span_keys
+from zerostate.trace_analysis.reading.requests import Work
 
 MAX_ROWS: Final = 20_000
 """A minute or a merged digest keeps this many rows, those with the most time."""

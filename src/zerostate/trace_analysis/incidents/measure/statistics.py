@@ -5,7 +5,7 @@ from typing import NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.incidents.measure.scales import Scale
-from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 
 def evidence(

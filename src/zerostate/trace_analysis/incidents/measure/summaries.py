@@ -9,12 +9,12 @@ from typing import Any, Final, NamedTuple, Self
 
 import numpy as np
 
-from zerostate.trace_analysis.conventions import DENIED_STATUSES
-from zerostate.trace_analysis.incidents.measure.arrays import combine, encode
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import CALLS, TIME
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED, STEP_S
+from zerostate.trace_analysis.reading.columns.arrays import combine, encode
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.tables.conventions import DENIED_STATUSES
 
 OTHER_OPERATIONS: Final = "other operations"
 

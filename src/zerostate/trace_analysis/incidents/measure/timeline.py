@@ -8,27 +8,22 @@ from typing import final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.charges import (
     Charges,
     Series,
     Signal,
     is_running,
 )
-from zerostate.trace_analysis.incidents.measure.spans import (
-    ORIGIN_KEYS,
-    Array,
-    Origin,
-    by_start,
-    find,
-)
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     EXPORT_DELAY_S,
     MIN_AFFECTED,
 )
-from zerostate.trace_analysis.peer_names import distinct_name
-from zerostate.trace_analysis.service_names import service_names
+from zerostate.trace_analysis.labels.peer_names import distinct_name
+from zerostate.trace_analysis.reading.columns.arrays import encode
+from zerostate.trace_analysis.reading.columns.spans import Array, by_start, find
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin
+from zerostate.trace_analysis.reading.service_names import service_names
 
 
 def _named_callees(charges: Charges) -> list[Origin]:

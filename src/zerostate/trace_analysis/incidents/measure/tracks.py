@@ -16,7 +16,6 @@ from zerostate.trace_analysis.incidents.measure.scales import (
     WAIT,
     Scale,
 )
-from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.summaries import (
     Flag,
     Summary,
@@ -25,6 +24,7 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
 )
 from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.incidents.shared.thresholds import STEP_S
+from zerostate.trace_analysis.reading.columns.spans import Array, by_start
 
 
 class Effect(StrEnum):

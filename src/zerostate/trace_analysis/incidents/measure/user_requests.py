@@ -5,16 +5,11 @@ from typing import Final, final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.measure.arrays import encode, largest_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.spans import (
-    Array,
-    find,
-    roots,
-    span_keys,
-)
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
+from zerostate.trace_analysis.reading.columns.arrays import encode, largest_of
+from zerostate.trace_analysis.reading.columns.spans import Array, find, roots, span_keys
 
 
 @final

@@ -10,9 +10,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate._base.caches import memoise
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
-from zerostate.trace_analysis.incidents.measure.arrays import encode
 from zerostate.trace_analysis.incidents.measure.contrast import (
     MIN_CONFINEMENT_EVIDENCE,
     ComparedRequests,
@@ -22,12 +20,6 @@ from zerostate.trace_analysis.incidents.measure.contrast import (
     typical_values,
 )
 from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
-from zerostate.trace_analysis.incidents.measure.spans import (
-    MAX_TEXT_CHARS,
-    ORIGIN_KEYS,
-    Array,
-    Origin,
-)
 from zerostate.trace_analysis.incidents.reasons.case import (
     Case,
     Reasons,
@@ -40,7 +32,12 @@ from zerostate.trace_analysis.incidents.reasons.samples import RequestSample
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED
-from zerostate.trace_analysis.requests.roles import ID_IN_NAME
+from zerostate.trace_analysis.reading.columns.arrays import encode
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin
+from zerostate.trace_analysis.reading.roles import ID_IN_NAME
+from zerostate.trace_analysis.reading.shape import MAX_TEXT_CHARS
+from zerostate.trace_analysis.reading.tables import conventions
 
 _MAX_VALUE_CHARS: Final = 100
 _MIN_SIZE_RATIO: Final = 2

@@ -2,15 +2,15 @@
 
 import numpy as np
 
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
-from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS
 from zerostate.trace_analysis.incidents.measure.timeline import field_of
 from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons, literal
 from zerostate.trace_analysis.incidents.search.suspect import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS
+from zerostate.trace_analysis.reading.tables import conventions
 
 
 @rule

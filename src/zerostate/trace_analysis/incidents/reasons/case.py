@@ -9,13 +9,11 @@ from typing import Final, NamedTuple, TypeAlias
 
 import numpy as np
 
-from zerostate.trace_analysis.conventions import SDK_LOGGERS
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.saturation import Meters, Periods
-from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.reasons.samples import (
@@ -32,12 +30,15 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     QUIET_S,
     STEP_S,
 )
-from zerostate.trace_analysis.requests.senders.conditions import may_imply_failure
-from zerostate.trace_analysis.service_names import (
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.conditions import may_imply_failure
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.service_names import (
     environment_condition,
     qualified_name,
     service_condition,
 )
+from zerostate.trace_analysis.reading.tables.conventions import SDK_LOGGERS
 
 _MAX_ORIGINS: Final = 50
 _MAX_ALTERNATIVES: Final = 10

@@ -5,7 +5,6 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.error_groups.fingerprint import (
     message_key,
     normalise_message,
@@ -13,7 +12,6 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
 )
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.impact.symptoms import label_of
-from zerostate.trace_analysis.incidents.measure.spans import MAX_DEPTH
 from zerostate.trace_analysis.incidents.reasons.case import (
     Case,
     Reasons,
@@ -26,6 +24,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     MIN_AFFECTED,
 )
+from zerostate.trace_analysis.reading.columns.spans import MAX_DEPTH
+from zerostate.trace_analysis.reading.tables import conventions
 
 _HEADING: Final = re.compile(r":$|^\d+ (?:\w+ )?errors?\b")
 _MAX_LINES: Final = 3

@@ -5,7 +5,6 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.reasons.case import (
@@ -21,7 +20,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     MIN_AFFECTED,
 )
-from zerostate.trace_analysis.profiles import (
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.timing.profiles import (
     PROFILE_EVENT,
     UNSAMPLED_S,
     Profile,

@@ -7,7 +7,6 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.error_groups.fingerprint import (
     message_key,
     normalise_message,
@@ -33,7 +32,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_PERIOD_EVIDENCE,
     ONSET_S,
 )
-from zerostate.trace_analysis.service_names import NAMESPACE_KEY
+from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
+from zerostate.trace_analysis.reading.tables import conventions
 
 _MIN_RATE_RATIO: Final = 10
 _MIN_TRACED_SHARE: Final = 0.8

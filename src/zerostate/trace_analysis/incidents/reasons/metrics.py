@@ -12,7 +12,6 @@ from zerostate.trace_analysis.incidents.measure.saturation import (
     host_of,
 )
 from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
-from zerostate.trace_analysis.incidents.measure.spans import Array, Origin
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons
@@ -23,7 +22,9 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
     STALL_S,
 )
-from zerostate.trace_analysis.metric_conventions import Unit
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.tables.metric_conventions import Unit
 
 _MAX_STEPS: Final = 1_000
 """The steps of a chart, with a margin to the limit of its route."""

@@ -4,11 +4,9 @@ import re
 from collections import Counter
 from typing import Final
 
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import MIN_CONFINEMENT_EVIDENCE
-from zerostate.trace_analysis.incidents.measure.spans import MAX_TEXT_CHARS, Array
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.reasons.case import (
     Case,
@@ -23,6 +21,9 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,
     MIN_RISK_RATIO,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.shape import MAX_TEXT_CHARS
+from zerostate.trace_analysis.reading.tables import conventions
 
 _WORDS: Final = re.compile(
     r"[a-z_.-]{0,30}(?:[A-Z][a-z]{2,12}){0,3}(?:(?<=[a-z])[0-9]{1,2})?"

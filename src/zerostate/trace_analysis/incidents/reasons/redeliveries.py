@@ -3,7 +3,6 @@
 from collections import Counter
 from typing import Final
 
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.reasons.attributes import plain_value
 from zerostate.trace_analysis.incidents.reasons.case import (
@@ -15,6 +14,7 @@ from zerostate.trace_analysis.incidents.reasons.case import (
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
+from zerostate.trace_analysis.reading.tables import conventions
 
 _MIN_DELIVERIES: Final = 5
 """A few redeliveries are normal."""

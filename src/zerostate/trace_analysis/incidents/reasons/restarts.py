@@ -8,7 +8,6 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.spans import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.incidents.reasons.case import (
     Case,
     Reasons,
@@ -22,6 +21,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     MIN_AFFECTED,
 )
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin
 
 _MIN_RESTARTS: Final = 2
 """One restart is how any outage ends."""

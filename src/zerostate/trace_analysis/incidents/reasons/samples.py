@@ -14,7 +14,6 @@ from zerostate.trace_analysis.incidents.measure.contrast import (
     ComparedRequests,
 )
 from zerostate.trace_analysis.incidents.measure.saturation import Periods
-from zerostate.trace_analysis.incidents.measure.spans import Array, by_start
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
@@ -22,6 +21,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     MIN_BASELINE,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array, by_start
 
 _MAX_REQUESTS: Final = 80
 """Of the affected requests, and of the concurrent others. Half as many are earlier ones."""

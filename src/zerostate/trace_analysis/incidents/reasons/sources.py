@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.impact.network_descriptions import (
     failure_behind,
@@ -35,6 +34,7 @@ from zerostate.trace_analysis.incidents.reasons.tables import slow_table
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import BASELINE_S, ONSET_S
+from zerostate.trace_analysis.reading.tables import conventions
 
 MAX_REASONS: Final = 6
 

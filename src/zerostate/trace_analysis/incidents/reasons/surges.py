@@ -7,7 +7,6 @@ import numpy as np
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.impact.load import new_demand
 from zerostate.trace_analysis.incidents.impact.losses import MAX_SPARED
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import (
     evidence,
 )
@@ -24,6 +23,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     MOST_SHARE,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 _MIN_EVIDENCE: Final = 12.0
 

@@ -7,14 +7,12 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import label_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import MAX_VALUES
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.reasons.case import (
     Case,
@@ -25,7 +23,9 @@ from zerostate.trace_analysis.incidents.reasons.case import (
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact, shorten
 from zerostate.trace_analysis.incidents.shared.thresholds import MOST_SHARE
-from zerostate.trace_analysis.query_text import field_of
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.query_text import field_of
+from zerostate.trace_analysis.reading.tables import conventions
 
 _TIE: Final = 0.01
 """Tables that are always joined cannot be told apart."""

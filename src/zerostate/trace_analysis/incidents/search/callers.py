@@ -6,7 +6,6 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.impact.load import Demand, new_demand
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import (
@@ -17,7 +16,6 @@ from zerostate.trace_analysis.incidents.impact.symptoms import (
 )
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.saturation import STALLING
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import (
     evidence,
     median,
@@ -43,6 +41,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MOST_SHARE,
     NEARLY_ALL_SHARE,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.tables import conventions
 
 _MAX_DELAY_RATIO: Final = 3
 """A packet delay applies once to a response, but several times to a call with a handshake."""

@@ -6,14 +6,12 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, fails_with
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.saturation import host_of
 from zerostate.trace_analysis.incidents.measure.scales import CALLS
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import (
     evidence,
     is_increase,
@@ -31,6 +29,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_EVIDENCE,
     NEARLY_ALL_SHARE,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.tables import conventions
 
 NAME_RESOLUTION: Final = "name resolution"
 

@@ -13,8 +13,8 @@ from zerostate.trace_analysis.incidents.measure.contrast import (
     confinement,
     typical_values,
 )
-from zerostate.trace_analysis.incidents.measure.spans import by_start
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
+from zerostate.trace_analysis.reading.columns.spans import by_start
 
 _MIN_VERSION_EVIDENCE: Final = 5.0
 """A version is one candidate, and a likely one."""

@@ -10,7 +10,6 @@ from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.scales import TIME
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
@@ -32,6 +31,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_BASELINE,
     MOST_SHARE,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 
 class _Side(NamedTuple):

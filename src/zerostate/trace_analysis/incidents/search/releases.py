@@ -4,7 +4,6 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.impact.losses import MAX_SPARED, Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import (
     fails_with,
@@ -22,6 +21,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     ONSET_S,
     QUIET_S,
 )
+from zerostate.trace_analysis.reading.tables import conventions
 
 
 @rule

@@ -14,13 +14,13 @@ from zerostate.trace_analysis.incidents.measure.saturation import (
     Periods,
     Saturation,
 )
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact, listed
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
     MIN_BASELINE,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 
 class Mechanism(StrEnum):

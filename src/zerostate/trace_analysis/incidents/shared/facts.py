@@ -12,7 +12,7 @@ from typing_extensions import override
 
 from zerostate._base.redaction.messages import without_secrets
 from zerostate.trace_analysis.incidents.shared.templates import TEMPLATES
-from zerostate.trace_analysis.readable_names import readable_name
+from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.units import NS_PER_S, format_duration
 
 _MAX_QUOTED_CHARS: Final = 80

@@ -34,7 +34,6 @@ from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident, Severity
 from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
-from zerostate.trace_analysis.incidents.measure.spans import Array
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.tracks import Track
 from zerostate.trace_analysis.incidents.reasons.case import Case
@@ -42,6 +41,7 @@ from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import Consultation, Unmet
 from zerostate.trace_analysis.incidents.shared.facts import Fact
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 _MAX_ITEMS: Final = 8
 """The described items of a collection, which keeps a line readable."""

@@ -1,6 +1,6 @@
 import pytest
 
-from zerostate.trace_analysis.span_summary import summary_of, token_usage
+from zerostate.trace_analysis.labels.span_summary import summary_of, token_usage
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@ from dataclasses import fields
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.model.outlines import SpanOutline, outline_table
 from zerostate.stack.store.model.timed_columns import timed_spans_in
-from zerostate.trace_analysis.clock_skew import TimedSpan
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
 
 
 def test_view_has_every_attribute_of_timed_span():

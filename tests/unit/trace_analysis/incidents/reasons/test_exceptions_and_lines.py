@@ -6,7 +6,7 @@ from kit.stack.reasons import FAULT, TIMES, examine, failing, requests, slow, th
 from kit.stack.recording import Recording
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.selection import trace_sample
-from zerostate.trace_analysis.profiles import (
+from zerostate.trace_analysis.timing.profiles import (
     PROFILE_EVENT,
     Frame,
     Profile,

@@ -8,9 +8,9 @@ from kit.stack.task_network import Network, peer_id
 from zerostate.errors import ERROR_CODES
 from zerostate.semconv import attributes, spans
 from zerostate.stack.otlp import SpanKind
-from zerostate.trace_analysis import conventions
 from zerostate.trace_analysis.incidents.impact import network_faults
 from zerostate.trace_analysis.incidents.measure import network_tasks
+from zerostate.trace_analysis.reading.tables import conventions
 
 _FAULT_S = range(200, 260)
 _END_S = 400

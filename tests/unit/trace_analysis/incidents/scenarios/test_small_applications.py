@@ -21,7 +21,7 @@ from kit.stack.reasons import (
 from kit.stack.recording import Recording, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
-from zerostate.trace_analysis.incidents.measure.spans import Spans
+from zerostate.trace_analysis.reading.columns.spans import Spans
 
 _DATABASE = "postgresql://db:5432"
 

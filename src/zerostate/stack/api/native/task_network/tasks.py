@@ -35,7 +35,7 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import Reader, Trace, TraceQuery
 from zerostate.stack.traceql.tags import TagCondition
-from zerostate.trace_analysis.span_state import STATE_ATTRIBUTE
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE
 
 MAX_TASKS: Final = 200
 """Maximum tasks per page; each takes a few milliseconds to read and verify."""

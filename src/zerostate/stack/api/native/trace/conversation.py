@@ -7,8 +7,12 @@ from zerostate.stack.api.native.trace.trace_schemas import Conversation, Exchang
 from zerostate.stack.otlp import AnyValue, Attributes, ValueMap
 from zerostate.stack.store import LogPage, StoredSpan
 from zerostate.stack.traceql.tags import value_text
-from zerostate.trace_analysis.conventions import EVENT_NAME
-from zerostate.trace_analysis.messages import Record, exchange_of, repeated_counts
+from zerostate.trace_analysis.reading.ai_messages import (
+    Record,
+    exchange_of,
+    repeated_counts,
+)
+from zerostate.trace_analysis.reading.tables.conventions import EVENT_NAME
 
 MAX_MESSAGE_LOGS: Final = 10_000
 """Each call logs its whole history again, so this is a conversation of about 100 calls."""

@@ -28,8 +28,8 @@ from zerostate.stack.api.responses import (
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader
 from zerostate.stack.store.model.timed_columns import timed_spans_in
-from zerostate.trace_analysis.clock_skew import TimedSpan
-from zerostate.trace_analysis.critical_path import (
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan
+from zerostate.trace_analysis.timing.critical_path import (
     SegmentColumns,
     path_columns,
     summarise_path,

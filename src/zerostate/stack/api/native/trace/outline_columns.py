@@ -9,8 +9,9 @@ from zerostate.stack.api.native.trace.trace_schemas import Outline, SkewedClock
 from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.stack.store.model.timed_columns import timed_spans_in
 from zerostate.stack.store.queries.span_ids import span_ids
-from zerostate.trace_analysis.clock_skew import clock_offsets, parents_first
-from zerostate.trace_analysis.unfinished import unfinished_spans
+from zerostate.trace_analysis.reading.timed_spans import parents_first
+from zerostate.trace_analysis.timing.clock_skew import clock_offsets
+from zerostate.trace_analysis.timing.unfinished import unfinished_spans
 
 
 def outline_columns(trace_id: bytes, spans: pa.Table) -> Outline:

@@ -19,7 +19,7 @@ from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import Span
 from zerostate.stack.store import Reader
-from zerostate.trace_analysis.profiles import (
+from zerostate.trace_analysis.timing.profiles import (
     PROFILE_EVENT,
     FlameNode,
     Frame,

@@ -7,15 +7,19 @@ from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.otlp import Span, SpanKind
 from zerostate.stack.store import Trace
 from zerostate.stack.store.model.summaries import trace_title
-from zerostate.trace_analysis.conventions import AI_MESSAGES, MODEL, QUEUE_WAIT_S
-from zerostate.trace_analysis.profiles import PROFILE_EVENT
-from zerostate.trace_analysis.span_summary import (
+from zerostate.trace_analysis.labels.span_summary import (
     MAX_SUMMARY_CHARS,
     summary_of,
     template_of,
     token_usage,
     tokens_text,
 )
+from zerostate.trace_analysis.reading.tables.conventions import (
+    AI_MESSAGES,
+    MODEL,
+    QUEUE_WAIT_S,
+)
+from zerostate.trace_analysis.timing.profiles import PROFILE_EVENT
 from zerostate.units import NS_PER_S
 
 MAX_SUMMARISED_SPANS: Final = 5_000

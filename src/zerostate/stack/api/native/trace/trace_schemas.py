@@ -5,7 +5,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 from zerostate.stack.api.native.otlp_schemas import TracesData
 from zerostate.stack.api.paging import Paginated
-from zerostate.trace_analysis.span_state import SpanState
+from zerostate.trace_analysis.reading.span_state import SpanState
 
 
 class Spans(Paginated):

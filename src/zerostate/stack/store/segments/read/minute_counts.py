@@ -12,7 +12,7 @@ from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.store.segments.write.memtable import Memtable
 from zerostate.stack.store.segments.write.segment_set import SegmentSet
-from zerostate.trace_analysis.incidents.measure.spans import Array
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 if TYPE_CHECKING:
     from zerostate.stack.store.segments.format.segment import Segment

@@ -38,7 +38,7 @@ from zerostate.stack.store.segments.read.stored_spans import (
     stored_spans,
 )
 from zerostate.stack.store.segments.read.table_rows import columns_at
-from zerostate.trace_analysis.requests.conventions import GRAPHQL_PATH
+from zerostate.trace_analysis.reading.tables.role_keys import GRAPHQL_PATH
 
 _ENTRY: Final = ("trace_id", *TitleSpan._fields, OVERFLOW)
 

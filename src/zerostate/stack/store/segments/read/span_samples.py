@@ -63,17 +63,14 @@ from zerostate.stack.store.segments.rollups.span_columns import (
     weights_of,
 )
 from zerostate.stack.store.segments.write.segment_set import SegmentSet
-from zerostate.trace_analysis.incidents.measure.spans import (
-    Array,
-    Origin,
-    Spans,
-)
-from zerostate.trace_analysis.requests.conventions import PROCESS
-from zerostate.trace_analysis.sender_conventions import (
+from zerostate.trace_analysis.reading.columns.spans import Array, Spans
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.tables.dialects import (
     ERROR_FLAG,
     EVENT_KEYS,
     EVENT_PREFIX,
 )
+from zerostate.trace_analysis.reading.tables.role_keys import PROCESS
 
 _SUFFIXES: Final = {**dict.fromkeys(PROCESS, "b"), ERROR_FLAG: "bs"}
 """The types of the flags. Other attributes are strings or integers."""

@@ -11,8 +11,8 @@ from zerostate.stack.store.segments.format.columns import OVERFLOW, column_name
 from zerostate.stack.store.segments.format.json_text import value_from_text
 from zerostate.stack.store.segments.rollups.rollup import Numbers
 from zerostate.stack.store.segments.rollups.span_columns import encoded, unique_inverse
-from zerostate.trace_analysis.call_peers import AUTHORITY_PATTERN, Peer
-from zerostate.trace_analysis.conventions import PEER_KEYS, QUEUE
+from zerostate.trace_analysis.reading.call_peers import AUTHORITY_PATTERN, Peer
+from zerostate.trace_analysis.reading.tables.conventions import PEER_KEYS, QUEUE
 
 _MAX_CODE: Final = 2**62
 

@@ -6,7 +6,7 @@ import pyarrow as pa
 from zerostate.stack.store.segments.format.json_text import scope_from_text
 from zerostate.stack.store.segments.rollups.rollup import Numbers
 from zerostate.stack.store.segments.rollups.span_columns import encoded, unique_inverse
-from zerostate.trace_analysis.calls import is_driver_step
+from zerostate.trace_analysis.reading.calls import is_driver_step
 
 
 def are_connections(table: pa.Table, rows: Numbers) -> Numbers:

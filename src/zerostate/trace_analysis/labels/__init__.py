@@ -1,0 +1,1 @@
+"""The names and titles that views show for services, spans and traces."""

@@ -1,0 +1,1 @@
+"""The reading of many traces at once, with NumPy."""

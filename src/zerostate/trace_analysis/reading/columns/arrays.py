@@ -1,0 +1,54 @@
+"""Operations on groups of rows in NumPy arrays."""
+
+from collections.abc import Hashable, Iterable
+from typing import Final, TypeVar
+
+import numpy as np
+
+from zerostate.trace_analysis.reading.columns.spans import Array
+
+_DENSE_RATIO: Final = 8
+"""Up to this many possible keys per row, counting them is faster than sorting."""
+
+_Item = TypeVar("_Item", bound=Hashable)
+
+
+def encode(items: Iterable[_Item], codes: dict[_Item, int]) -> Array:
+    """Return the code of each item, adding new items to `codes`."""
+    return np.array([codes.setdefault(item, len(codes)) for item in items], np.int32)
+
+
+def combine(*columns: Array) -> tuple[Array, Array]:
+    """Group rows by integer columns; return a row of each group, and each row's group."""
+    keys = np.zeros(len(columns[0]), np.int64)
+    for column in columns:
+        size = int(column.max(initial=0)) + 2
+        if int(keys.max(initial=0)) * size >= 2**62:
+            keys = np.unique(keys, return_inverse=True)[1]
+        keys = keys * size + column + 1
+    if keys.max(initial=0) < _DENSE_RATIO * len(keys):
+        groups = (np.bincount(keys) > 0).cumsum()[keys] - 1
+    else:
+        groups = np.unique(keys, return_inverse=True)[1]
+    examples = np.zeros(groups.max(initial=-1) + 1, np.int64)
+    examples[groups] = np.arange(len(groups))
+    return examples, groups
+
+
+def union_lengths(owners: Array, begin_s: Array, end_s: Array, count: int) -> Array:
+    """Return the length of the union of each owner's intervals, which begin at 0 or later."""
+    length_s = np.zeros(count)
+    np.maximum.at(length_s, owners, end_s)
+    # With the owners laid end to end, one running maximum merges all intervals.
+    offset_s = (np.cumsum(length_s) - length_s)[owners]
+    begin_s, end_s = begin_s + offset_s, end_s + offset_s
+    order = np.argsort(begin_s, kind="stable")
+    reach_s = np.maximum.accumulate(np.append(0, end_s[order]))[:-1]
+    gain_s = np.maximum(end_s[order] - np.maximum(begin_s[order], reach_s), 0)
+    return np.bincount(owners[order], gain_s, count)
+
+
+def largest_of(groups: Array, *values: Array) -> Array:
+    """Return the index of the largest row of each group; the last of `values` decides first."""
+    order = np.lexsort((*values, groups))
+    return order.compress(np.diff(groups[order], append=-1) != 0)

@@ -1,0 +1,25 @@
+"""Events and log records at level ERROR, read as the exception that a failed request lacks."""
+
+from collections.abc import Mapping
+
+from zerostate.trace_analysis.reading.log_messages import message_of
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables.conventions import first_of
+
+
+def is_error_event(attributes: Mapping[str, object]) -> bool:
+    return first_of(attributes, keys.LOG_LEVEL_FIELDS).upper() in keys.ERROR_LEVELS
+
+
+def exception_of(
+    body: str, attributes: Mapping[str, object]
+) -> tuple[tuple[str, str], ...]:
+    """Return the attributes of an exception with the message and the source line of a record."""
+    _, message_key, stack_key = keys.EXCEPTION
+    message = message_of(body).text
+    error = first_of(attributes, (message_key, *keys.LOG_ERROR_FIELDS))
+    if error not in message:
+        message = f"{message}: {error}" if message else error
+    copied = (stack_key, *keys.CODE_FILE, *keys.CODE_LINE, *keys.CODE_FUNCTION)
+    pairs = ((key, first_of(attributes, (key,))) for key in copied)
+    return (message_key, message), *(pair for pair in pairs if pair[1])

@@ -1,0 +1,413 @@
+"""The requests of one trace.
+
+This module defines them. `columns.requests` finds the same ones in columns, and a
+differential test ties it to this one.
+"""
+
+from collections import defaultdict
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import IntEnum
+from functools import cached_property
+from typing import Final, NamedTuple, Self, final
+
+from zerostate.trace_analysis.reading import roles
+from zerostate.trace_analysis.reading.calls import CallKind, call_of
+from zerostate.trace_analysis.reading.roles import Role
+from zerostate.trace_analysis.reading.span_kind import Kind
+from zerostate.trace_analysis.reading.standard_form import (
+    Ending,
+    SpanFacts,
+    ending_of,
+    standard_form,
+)
+from zerostate.trace_analysis.reading.tables.conventions import MIN_WAIT_NS, MIN_WAIT_S
+from zerostate.trace_analysis.reading.tables.dialects import MIN_STREAM_NS
+from zerostate.trace_analysis.reading.timed_spans import TimedSpan, parents_first
+from zerostate.units import NS_PER_S
+
+MAX_ADOPTING_S: Final = 300
+"""A longer span is a stream or a session, which says little about the spans that it encloses."""
+
+MAX_OVERRUN_S: Final = 0.1
+"""An operation that sends its own response may end this long after its server span."""
+
+MIN_ABANDONED_NS: Final = round((MIN_WAIT_S + MAX_OVERRUN_S) * NS_PER_S)
+"""Only an operation of this duration can fail a request in whose trace no span is marked."""
+
+ABANDONED: Final = "abandoned by the caller"
+"""The error message of such a request."""
+
+OUTSIDE_REQUESTS: Final = "(outside any request)"
+"""The operation of background work."""
+
+
+class Work(IntEnum):
+    BACKGROUND = 0
+    """A lone query, a span whose parent is missing, or a process. Nobody waits for it."""
+    SERVED = 1
+    """A server span or a consumer span."""
+    JOB = 2
+    """Other work that starts a trace or enters a service, such as a script."""
+
+
+class Outcome(IntEnum):
+    SUCCEEDED = 0
+    REJECTED = 1
+    FAILED = 2
+
+
+@dataclass(frozen=True, slots=True)
+class AnalysedSpan:
+    timed: TimedSpan
+    service: str
+    name: str
+    attributes: Mapping[str, object]
+    is_server: bool = False
+    is_failed: bool = False
+    scope: str = ""
+    """The name of the instrumentation that recorded the span."""
+    ending: Ending = Ending.UNKNOWN
+
+    @classmethod
+    def of(cls, timed: TimedSpan, service: str, sent: SpanFacts) -> Self:
+        """Read a span in its standard form."""
+        sent = sent._replace(is_root=timed.is_root, duration_ns=timed.duration_ns)
+        span = standard_form(sent)
+        if timed.is_client and span.kind != Kind.CLIENT:
+            timed = replace(timed, is_client=False)
+        return cls(
+            timed,
+            service,
+            span.name,
+            span.attributes,
+            is_server=span.kind == Kind.SERVER,
+            is_failed=span.error is not None,
+            scope=span.scope,
+            ending=ending_of(span),
+        )
+
+
+class Request(NamedTuple):
+    """A request, a job or a piece of background work.
+
+    Attributes:
+        naming: The index of the only operation that it carries, or else of its entry span.
+        deciding: The index of the span that shows its outcome.
+    """
+
+    work: Work
+    operation: str
+    outcome: Outcome
+    naming: int
+    deciding: int
+
+
+@final
+class TraceRequests:
+    """The division of a trace into requests. Spans are addressed by index.
+
+    Attributes:
+        parents: Like `parents_first`, with the enclosing request for a missing parent.
+        entries: For each span, the span at which its work entered the service.
+    """
+
+    def __init__(self, spans: Sequence[AnalysedSpan]) -> None:
+        self._spans = spans
+        self._roles = [_role(each) for each in spans]
+        self.parents: Final = _with_adoptions(spans)
+        self._has_children = set(self.parents.values())
+        self._operations = defaultdict[int, list[int]](list)
+        """The outermost operations below each entry span."""
+        self._depths: dict[int, int] = {}
+        """The number of operations from the entry span to each span."""
+        self.entries: Final[dict[int, int]] = {}
+        self._assign(separate=set())
+        if separate := self._separate_operations():
+            self._assign(separate)
+
+    def of(self, index: int) -> Request:
+        """Return the request to which a span belongs."""
+        return self.by_entry[self.entries[index]]
+
+    @cached_property
+    def by_entry(self) -> Mapping[int, Request]:
+        members = defaultdict[int, list[int]](list)
+        for index, entry in self.entries.items():
+            members[entry].append(index)
+        requests = {entry: self._request(entry, own) for entry, own in members.items()}
+        callees = defaultdict[int, list[int]](list)
+        # Callees come first, so that a failure passes through several proxies.
+        for entry in reversed(members):
+            if len(callees[entry]) == 1:
+                [callee] = callees[entry]
+                if self._passes_on_failure(requests, members[entry], callee):
+                    deciding = requests[callee].deciding
+                    requests[entry] = requests[entry]._replace(
+                        outcome=Outcome.FAILED, deciding=deciding
+                    )
+            if (parent := self.parents[entry]) is not None:
+                callees[self.entries[parent]].append(entry)
+        return requests
+
+    def _assign(self, separate: set[int]) -> None:
+        self._operations.clear()
+        for index, parent in self.parents.items():
+            is_operation = self._roles[index] is Role.OPERATION
+            if parent is None or index in separate or self._enters(index, parent):
+                self.entries[index] = index
+                self._depths[index] = int(is_operation)
+                continue
+            self.entries[index] = self.entries[parent]
+            self._depths[index] = self._depths[parent] + is_operation
+            if is_operation and self._depths[index] == 1:
+                self._operations[self.entries[index]].append(index)
+
+    def _enters(self, index: int, parent: int) -> bool:
+        span = self._spans[index]
+        above = self._spans[parent]
+        if _is_consumer(span):
+            return True
+        if span.service != above.service:
+            # Some programs record a call to a database under the database's name.
+            return index in self._has_children or not _is_call(span)
+        # Middleware may record a second server span inside the first.
+        if not span.is_server or above.is_server:
+            return False
+        return self._roles[index] is not Role.OPERATION or _is_call(above)
+
+    def _separate_operations(self) -> set[int]:
+        """Return the server spans of the operations of a session or a process."""
+        return {
+            index
+            for entry, operations in self._operations.items()
+            if len(operations) > 1 or not self._spans[entry].is_server
+            for index in operations
+            if self._spans[index].is_server
+        }
+
+    @cached_property
+    def _operation_calls(self) -> set[tuple[int, str]]:
+        """The calls that are the parent of a served operation, and the service of that."""
+        return {
+            (parent, self._spans[index].service)
+            for index, parent in self.parents.items()
+            if self._roles[index] is Role.OPERATION
+            and self._spans[index].is_server
+            and parent is not None
+            and _is_call(self._spans[parent])
+        }
+
+    def _is_transport(self, entry: int) -> bool:
+        """Return whether a server span only delivered an operation that is recorded beside it.
+
+        MCP propagates the context in its messages, so an operation is the child of the
+        caller's span, although it arrives in an HTTP request.
+        """
+        span = self._spans[entry]
+        call = self.parents[entry]
+        if call is None or not span.is_server or self._roles[entry] is Role.OPERATION:
+            return False
+        return any(
+            (each, span.service) in self._operation_calls
+            for each in (call, self.parents[call])
+        ) and _is_call(self._spans[call])
+
+    def _work(self, entry: int) -> Work:
+        span = self._spans[entry]
+        if self._is_transport(entry):
+            return Work.BACKGROUND
+        if span.is_server or _is_consumer(span):
+            return Work.SERVED
+        is_orphan = self.parents[entry] is None and not span.timed.is_root
+        if is_orphan or self._roles[entry] is Role.PROCESS or _is_poll(span):
+            return Work.BACKGROUND
+        return Work.JOB
+
+    def _request(self, entry: int, members: Sequence[int]) -> Request:
+        work = self._work(entry)
+        operations = self._operations[entry]
+        is_named = self._spans[entry].is_server and len(operations) == 1
+        naming = operations[0] if is_named else entry
+        name = roles.operation_name(self._spans[naming].name)
+        outcome, deciding = self._outcome(entry, naming, members)
+        operation = OUTSIDE_REQUESTS if work is Work.BACKGROUND else name
+        return Request(work, operation, outcome, naming, deciding)
+
+    def _outcome(
+        self, entry: int, naming: int, members: Sequence[int]
+    ) -> tuple[Outcome, int]:
+        abandoned = [
+            index
+            for index in (*self._operations[entry], *self._handlers(entry, members))
+            if is_abandoned(self._spans[entry], self._spans[index])
+        ]
+        # The status of an abandoned request was never sent.
+        if self._is_rejected(entry) and abandoned:
+            return Outcome.FAILED, self._earliest(abandoned)
+        if self._is_rejected(entry) or self._is_withdrawn(entry, members):
+            return Outcome.REJECTED, entry
+        if self._spans[entry].is_failed:
+            return Outcome.FAILED, entry
+        return self._inner_outcome(entry, naming, members, abandoned)
+
+    def _inner_outcome(
+        self, entry: int, naming: int, members: Sequence[int], abandoned: Sequence[int]
+    ) -> tuple[Outcome, int]:
+        """Return the outcome of a request whose own span has succeeded."""
+        # A job that executes an operation may well handle its errors.
+        if self._responds(entry) and (
+            failed := list(filter(self._fails_request, members))
+        ):
+            return Outcome.FAILED, self._earliest(failed)
+        if self._is_rejected(naming):
+            return Outcome.REJECTED, naming
+        if abandoned:
+            return Outcome.FAILED, self._earliest(abandoned)
+        return Outcome.SUCCEEDED, entry
+
+    def _handlers(self, entry: int, members: Sequence[int]) -> list[int]:
+        """Return the handlers for which a request may have waited, unless it is a stream."""
+        if not MIN_WAIT_NS <= self._spans[entry].timed.duration_ns < MIN_STREAM_NS:
+            return []
+        return [
+            index
+            for index in members
+            if not (self._spans[index].is_server or self._spans[index].timed.is_client)
+            and roles.is_handler(self._spans[index].attributes)
+        ]
+
+    def _is_withdrawn(self, entry: int, members: Sequence[int]) -> bool:
+        """Return whether a request failed only because its caller left without waiting."""
+        span = self._spans[entry]
+        if not (span.is_server and span.is_failed):
+            return False
+        if max(self._spans[each].ending for each in members) is not Ending.CALLER_LEFT:
+            return False
+        parent = self.parents[entry]
+        if parent is not None and _is_call(call := self._spans[parent]):
+            # The caller knows how long it waited, and whether it got an error.
+            is_harmless = (
+                call.ending < Ending.OTHER_ERROR
+                and self._spans[self.entries[parent]].ending is not Ending.TIMEOUT
+            )
+            return is_harmless and call.timed.duration_ns < MIN_WAIT_NS
+        return span.timed.duration_ns < roles.min_wait_s(span.attributes) * NS_PER_S
+
+    def _earliest(self, indices: Sequence[int]) -> int:
+        return min(indices, key=lambda at: self._spans[at].timed.start_ns)
+
+    def _responds(self, index: int) -> bool:
+        return self._spans[index].is_server or self._roles[index] is Role.OPERATION
+
+    def _is_rejected(self, index: int) -> bool:
+        span = self._spans[index]
+        return self._responds(index) and bool(
+            roles.rejection(span.attributes, has_error_status=span.is_failed)
+        )
+
+    def _fails_request(self, index: int) -> bool:
+        # The errors of a nested operation go to the resolver or the tool that executes it.
+        if not self._spans[index].is_failed or self._depths[index] > 1:
+            return False
+        if self._responds(index):
+            return not self._is_rejected(index)
+        parent = self.parents[index]
+        while self._roles[index] is Role.RESOLVER_BODY and parent is not None:
+            index = parent
+            parent = self.parents[index]
+        return self._roles[index] is Role.RESOLVER
+
+    def _passes_on_failure(
+        self, requests: Mapping[int, Request], members: Sequence[int], callee: int
+    ) -> bool:
+        """Return whether a proxy forwarded a failure that the status of its response hides."""
+        entry = members[0]
+        return (
+            requests[callee].outcome is Outcome.FAILED
+            and requests[callee].deciding != callee
+            and requests[entry].outcome is Outcome.SUCCEEDED
+            and self._spans[entry].is_server
+            and not any(self._depths[each] for each in members)
+            and sum(_is_call(self._spans[each]) for each in members) <= 1
+            and roles.may_forward(
+                requests[entry].operation,
+                roles.operation_name(self._spans[callee].name),
+            )
+        )
+
+
+def is_abandoned(server: AnalysedSpan, operation: AnalysedSpan) -> bool:
+    """Return whether a server span waited for its operation or handler, but ended without the result.
+
+    The span ends when the caller closes the connection, and often records no error.
+    """
+    end_ns = server.timed.end_ns
+    return (
+        server.is_server
+        and end_ns - operation.timed.start_ns >= MIN_WAIT_NS
+        and operation.timed.end_ns - end_ns > MAX_OVERRUN_S * NS_PER_S
+        and roles.expects_result(server.attributes)
+        and roles.expects_result(operation.attributes)
+    )
+
+
+def _role(span: AnalysedSpan) -> Role:
+    if span.timed.is_client or span.timed.is_consumer:
+        return Role.NONE
+    return roles.role_of(
+        span.name, span.attributes, span.scope, is_server=span.is_server
+    )
+
+
+def _is_consumer(span: AnalysedSpan) -> bool:
+    timed = span.timed
+    return timed.is_consumer or (
+        timed.is_client and roles.processes_message(span.attributes)
+    )
+
+
+def _is_call(span: AnalysedSpan) -> bool:
+    if span.is_server or _is_consumer(span):
+        return False
+    if span.timed.is_client:
+        return True
+    call = call_of(span.name, span.attributes, is_client=False)
+    return call is not None and call.kind is not CallKind.TOOL
+
+
+def _is_poll(span: AnalysedSpan) -> bool:
+    call = call_of(span.name, span.attributes, is_client=span.timed.is_client)
+    return call is not None and roles.may_poll(call)
+
+
+def _with_adoptions(spans: Sequence[AnalysedSpan]) -> dict[int, int | None]:
+    """Return the parents, with the latest request of its process for a span that lacks one.
+
+    A filter may drop a span, and the handler of an aborted request may never end its own.
+    """
+    timed = [span.timed for span in spans]
+    parents = parents_first(timed)
+    tops: dict[int, int] = {}
+    for index, parent in parents.items():
+        tops[index] = index if parent is None else tops[parent]
+    if len(set(tops.values())) == 1:
+        return parents
+    latest: dict[Hashable, int] = {}
+    started: set[int] = set()
+    for index in sorted(parents, key=lambda at: timed[at].start_ns):
+        span = spans[index]
+        process = span.service, span.timed.clock
+        if span.is_server or _is_consumer(span):
+            if span.timed.duration_ns <= MAX_ADOPTING_S * NS_PER_S:
+                latest[process] = index
+        elif parents[index] is None and process in latest:
+            request = latest[process]
+            # The order of the tops rules out cycles, whatever the clocks say.
+            if (
+                span.timed.start_ns <= timed[request].end_ns
+                and tops[request] in started
+            ):
+                timed[index] = replace(span.timed, parent_id=timed[request].span_id)
+        started.add(index)
+    return parents_first(timed)

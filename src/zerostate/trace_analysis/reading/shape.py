@@ -1,0 +1,205 @@
+"""The facts about a span that do not depend on its trace, and that similar spans share."""
+
+import re
+from collections.abc import Mapping
+from typing import Final, NamedTuple, Self
+
+from zerostate._base.redaction.messages import without_secrets
+from zerostate.trace_analysis.reading import roles
+from zerostate.trace_analysis.reading.call_peers import Peer
+from zerostate.trace_analysis.reading.call_status import Fault, http_status, status_of
+from zerostate.trace_analysis.reading.calls import CallKind, call_of, queue_of
+from zerostate.trace_analysis.reading.roles import Role
+from zerostate.trace_analysis.reading.source_lines import frame_of
+from zerostate.trace_analysis.reading.span_kind import Kind
+from zerostate.trace_analysis.reading.standard_form import (
+    NO_RESPONSE,
+    Ending,
+    SpanFacts,
+    ending_of,
+    standard_form,
+)
+from zerostate.trace_analysis.reading.statements.statement import BLOCKING, Cursor
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables.conventions import first_of, first_text
+
+MAX_TEXT_CHARS: Final = 300
+
+
+def _first_line(message: str) -> str:
+    """Return an error's first line, shortened in the middle because its end often has the cause."""
+    line, half = message.lstrip().partition("\n")[0], MAX_TEXT_CHARS // 2
+    if len(line) > MAX_TEXT_CHARS:
+        line = without_secrets(line)
+    return line if len(line) <= MAX_TEXT_CHARS else f"{line[:half]}…{line[-half:]}"
+
+
+class PeerFacts(NamedTuple):
+    """The attributes of a span of the task network. Missing ones are empty."""
+
+    peer: str
+    code: str
+    program: str
+    fuel: str
+    close_reason: str
+    peer_name: str
+    attempt: str
+
+
+class Shape(NamedTuple):
+    """The fields that similar spans share, such as name, kind and callee, stored once for all of them.
+
+    Attributes:
+        text: The template of a call, or else the name.
+        peer: The callee or queue, as the service graph names it.
+        server: The callee without its database name.
+        is_blocking: Whether the span waits by design, like a stream or a blocking read.
+        is_rejected: Whether the callee responded that the request is invalid.
+        rejection: The status of a server span that declined its request. Such a span has
+            not failed, although some instrumentations mark it as an error.
+        statement: The fingerprint of a query.
+        location: The source line of a query.
+        recorded_kind: The kind in OTLP, which `kind` corrects.
+        recorded_name: The name in OTLP with folded ids, if `name` is another.
+        is_respelled: Whether its attributes, its kind or its name were not in standard form.
+        is_implied_failure: Whether the span has failed without an error status.
+        is_rows: Whether it iterates over the result of the preceding statement.
+    """
+
+    name: str
+    kind: int
+    text: str
+    error: str
+    scope: str
+    peer: str = ""
+    server: str = ""
+    is_query: bool = False
+    is_connection: bool = False
+    is_blocking: bool = False
+    is_rejected: bool = False
+    relay: str = ""
+    rejection: str = ""
+    is_model: bool = False
+    network: PeerFacts | None = None
+    tables: tuple[str, ...] = ()
+    statement: str = ""
+    location: str = ""
+    role: Role = Role.NONE
+    recorded_kind: int = 0
+    may_poll: bool = False
+    expects_result: bool = False
+    recorded_name: str = ""
+    is_respelled: bool = False
+    is_implied_failure: bool = False
+    ending: Ending = Ending.UNKNOWN
+    min_wait_s: float = 0
+    cursor: Cursor = Cursor.NONE
+    is_rows: bool = False
+    is_handler: bool = False
+
+    @classmethod
+    def of(
+        cls,
+        name: str,
+        kind: int,
+        attributes: Mapping[str, object],
+        error: str | None = None,
+        scope: str = "",
+    ) -> Self:
+        """Read a span. `error` is its status message, or None if it did not fail."""
+        return cls.of_facts(SpanFacts(name, kind, attributes, error, scope))
+
+    @classmethod
+    def of_facts(cls, sent: SpanFacts) -> Self:
+        span = standard_form(sent)
+        shape = cls._of_standard_form(span)
+        if span is sent:
+            return shape
+        if span.name != sent.name:
+            shape = shape._replace(recorded_name=roles.operation_name(sent.name))
+        if sent.error is None and span.error is not None and not shape.rejection:
+            error = shape.error or NO_RESPONSE
+            shape = shape._replace(is_implied_failure=True, error=error)
+        is_respelled = span._replace(error=sent.error) != sent
+        return shape._replace(recorded_kind=sent.kind, is_respelled=is_respelled)
+
+    @classmethod
+    def _of_standard_form(cls, span: SpanFacts) -> Self:
+        name, kind, attributes, error, scope, *_ = span
+        name = roles.operation_name(name)
+        role = Role.NONE
+        if kind not in (Kind.CLIENT, Kind.CONSUMER):
+            role = roles.role_of(name, attributes, scope, is_server=kind == Kind.SERVER)
+        rejection = ""
+        responds = kind == Kind.SERVER or role is Role.OPERATION
+        if responds:
+            rejection = roles.rejection(attributes, has_error_status=error is not None)
+        error = None if rejection else error
+        status = status_of({} if error is None else attributes)
+        if error is not None:
+            # The first of several lines may be only a heading.
+            has_heading = "\n" in error.strip() or ":\n" in error
+            error = "" if has_heading and status.text else error
+            error = error or status.text or first_text(attributes, keys.ERROR_TYPE)
+        is_handler = kind <= Kind.INTERNAL and roles.is_handler(attributes)
+        shape = cls(
+            name,
+            kind,
+            name,
+            _first_line(error or ""),
+            scope,
+            rejection=rejection,
+            role=role,
+            recorded_kind=kind,
+            expects_result=(responds or is_handler)
+            and roles.expects_result(attributes),
+            is_handler=is_handler,
+            ending=ending_of(span),
+        )
+        if scope.startswith(keys.NETWORK_SCOPE):
+            facts = (first_of(attributes, (key,)) for key in keys.NETWORK_KEYS.values())
+            shape = shape._replace(network=PeerFacts(*facts))
+        is_stream = http_status(attributes) == keys.SWITCHING_PROTOCOLS or bool(
+            re.search(keys.LONG_POLL_NAMES, name)
+        )
+        if kind == Kind.SERVER:
+            min_wait_s = 0 if error is None else roles.min_wait_s(attributes)
+            return shape._replace(is_blocking=is_stream, min_wait_s=min_wait_s)
+        if kind == Kind.PRODUCER:
+            return shape._replace(peer=queue_of(attributes))
+        if kind == Kind.CONSUMER or (
+            kind == Kind.CLIENT and roles.processes_message(attributes)
+        ):
+            operation = first_text(attributes, *keys.MESSAGING_OPERATION)
+            is_blocking = bool(BLOCKING.fullmatch(operation))
+            return shape._replace(kind=Kind.CONSUMER, is_blocking=is_blocking)
+        call = call_of(name, attributes, is_client=kind == Kind.CLIENT)
+        if call is None or call.kind is CallKind.TOOL:
+            return shape
+        text = call.template
+        if statement := call.statement:
+            frame = frame_of(attributes)
+            location = frame.text[-MAX_TEXT_CHARS:] if frame.file else ""
+            text = statement.label
+            shape = shape._replace(
+                statement=statement.fingerprint,
+                tables=statement.tables,
+                location=location,
+            )
+        peer = Peer.of(attributes)
+        fallback = call.template * (call.kind in (CallKind.MODEL, CallKind.MESSAGING))
+        return shape._replace(
+            kind=Kind.CLIENT,
+            text=text[:MAX_TEXT_CHARS],
+            peer=peer.name or fallback,
+            server=peer._replace(database="").name,
+            is_query=call.kind is CallKind.QUERY,
+            is_connection=call.kind is CallKind.CONNECTION,
+            is_blocking=call.is_blocking or is_stream,
+            is_rows=call.kind is CallKind.ROWS,
+            cursor=call.cursor,
+            may_poll=roles.may_poll(call),
+            is_model=call.kind is CallKind.MODEL,
+            is_rejected=status.fault is Fault.CALLER,
+            relay=first_text(attributes, *keys.RELAY),
+        )

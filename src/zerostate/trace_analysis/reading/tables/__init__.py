@@ -1,0 +1,1 @@
+"""The names of attributes and metrics, and the dialects of senders."""

@@ -1,1 +1,0 @@
-"""The reading of a single span, whichever instrumentation sent it."""

@@ -1,0 +1,23 @@
+"""The operations that only monitors call."""
+
+import pytest
+
+from zerostate.trace_analysis.reading.roles import is_health_check
+
+
+@pytest.mark.parametrize("route", ["/healthz", "/actuator/health/**", "/api/v1/ready"])
+def test_route_of_a_monitor_is_a_health_check(route):
+    assert is_health_check(f"GET {route}")
+
+
+@pytest.mark.parametrize(
+    "route",
+    [
+        "/patients/{id}/health/records",
+        "/projects/:id/metrics",
+        "/orders/?/ready",
+        "/ping/<code>",
+    ],
+)
+def test_route_of_a_resource_is_no_health_check(route):
+    assert not is_health_check(f"GET {route}")
