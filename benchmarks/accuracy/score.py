@@ -1,6 +1,7 @@
 """Accuracy of incidents on labelled recordings: `make accuracy RECORDINGS=DIRECTORY`.
 
-Each recording is imported into an empty stack, and replayed live into another.
+Each recording is imported into an empty stack, and replayed live into another. A plain
+threshold on its requests is the baseline.
 docs/internals/changing-diagnosis.md describes the columns and the format of a recording.
 """
 
@@ -16,6 +17,7 @@ from functools import partial
 from pathlib import Path
 
 from benchmarks.accuracy.ablation import Case, Figures, ablate
+from benchmarks.accuracy.baseline import baseline_reports
 from benchmarks.accuracy.exports import Telemetry, read_telemetry
 from benchmarks.accuracy.matching import Score, score_notifications, score_reports
 from benchmarks.accuracy.recordings import Recording, RecordingError, find_recordings
@@ -56,6 +58,8 @@ def score_recording(recording: Recording, options: argparse.Namespace) -> list[R
 async def _score(recording: Recording, telemetry: Telemetry, mode: Mode) -> Score:
     # Alerting would log each notification as a warning.
     logging.getLogger("zerostate.stack.alerts").setLevel(logging.ERROR)
+    if mode is Mode.BASELINE:
+        return score_reports(recording, baseline_reports(telemetry))
     if mode is Mode.LIVE:
         return score_notifications(recording, await live_notifications(telemetry))
     return score_reports(recording, await imported_reports(telemetry))
@@ -91,6 +95,7 @@ def _ablate(options: argparse.Namespace) -> None:
         for path in options.paths
         for recording in find_recordings(path)
         for mode in ([options.mode] if options.mode else Mode)
+        if mode is not Mode.BASELINE
     ]
     unneeded = []
 
@@ -128,7 +133,7 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
         metavar="RULE",
         help="disable each rule in turn, and find what gets worse (default: all rules)",
     )
-    parser.add_argument("--mode", type=Mode, choices=list(Mode), help="default: both")
+    parser.add_argument("--mode", type=Mode, choices=list(Mode), help="default: all")
     parser.add_argument(
         "--jobs",
         type=int,

@@ -18,6 +18,7 @@ _NOT_APPLICABLE = "-"
 class Mode(StrEnum):
     IMPORTED = "imported"
     LIVE = "live"
+    BASELINE = "baseline"
 
 
 @dataclass(frozen=True)
@@ -65,10 +66,11 @@ def detail_lines(result: Result) -> Iterator[str]:
     yield f"{result.recording}, {result.mode}"
     for match in result.score.matches:
         fault = match.fault
-        yield f"  {_verdict(match):<12} {fault.start_s:.0f}  {fault.description}"
+        verdict = _verdict(match, result.mode)
+        yield f"  {verdict:<12} {fault.start_s:.0f}  {fault.description}"
         if match.report:
             yield _report_line("", match.report)
-            if match.is_count_comparable:
+            if match.is_count_comparable and result.mode is not Mode.BASELINE:
                 title = "  count" if match.has_count else "  bad count"
                 yield (
                     f"  {title:<12} the client saw {fault.failed_requests} failures,"
@@ -92,14 +94,17 @@ def _row(name: str, mode: Mode, scores: Sequence[Score]) -> list[object]:
     delays_s = [match.delay_s for match in matches if match.delay_s is not None]
     false_count = sum(len(score.false_notifications) for score in scores)
     other_count = sum(len(score.other_notifications) for score in scores)
+    diagnosis = [
+        sum(match.has_place for match in matches),
+        _fraction(reasons),
+        _fraction([match.has_count for match in matches if match.is_count_comparable]),
+    ]
     return [
         name,
         mode,
         len(matches),
         sum(match.report is not None for match in matches),
-        sum(match.has_place for match in matches),
-        _fraction(reasons),
-        _fraction([match.has_count for match in matches if match.is_count_comparable]),
+        *([_NOT_APPLICABLE] * len(diagnosis) if mode is Mode.BASELINE else diagnosis),
         sum(len(score.extra_reports) for score in scores),
         f"{statistics.mean(counts):.2f}" if counts else _NOT_APPLICABLE,
         false_count if mode is Mode.LIVE else _NOT_APPLICABLE,
@@ -112,9 +117,11 @@ def _fraction(verdicts: Sequence[bool]) -> str:
     return f"{sum(verdicts)}/{len(verdicts)}" if verdicts else _NOT_APPLICABLE
 
 
-def _verdict(match: Match) -> str:
+def _verdict(match: Match, mode: Mode) -> str:
     if match.report is None:
         return "missed"
+    if mode is Mode.BASELINE:
+        return "detected"
     if not match.has_place:
         return "wrong place"
     return "no reason" if match.fault.reason and not match.has_reason else "right"
