@@ -1,6 +1,7 @@
 """Every backend yields the incidents, deployments and causes of the reference implementation."""
 
 import asyncio
+from dataclasses import replace
 from functools import cache
 from math import inf
 
@@ -8,7 +9,7 @@ import pytest
 
 from kit.stack.incidents import Clock
 from kit.stack.spans import T0_NS
-from kit.stack.traffic import DATABASE, during, traffic
+from kit.stack.traffic import DATABASE, during, edited, traffic
 from zerostate.stack.comparison.causes import find_causes
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Sources
@@ -30,18 +31,25 @@ _TRAFFIC = traffic(
 )
 
 
-async def _diagnose(reader):
-    def spans(first_s, last_s):
-        times = T0_NS + first_s * 10**9, T0_NS + last_s * 10**9
-        return SpanSet(parse("{ kind = server }").root, times)
-
+async def _evaluated(reader):
     sources = Sources(
         samples=adapt_reader(reader).samples,
         analysis=adapt_reader(reader).analysis,
         triage=TriageStore(None),
     )
-    finder = IncidentListing(Evaluator(DerivedData(sources, Clock(10_000))))
+    finder = IncidentListing(
+        Evaluator(DerivedData(sources, Clock(10_000))), None, reader
+    )
     assert await finder.evaluator.catch_up(inf), finder.evaluator.health.problem
+    return finder
+
+
+async def _diagnose(reader):
+    def spans(first_s, last_s):
+        times = T0_NS + first_s * 10**9, T0_NS + last_s * 10**9
+        return SpanSet(parse("{ kind = server }").root, times)
+
+    finder = await _evaluated(reader)
     causes = await find_causes(reader, (None, None), (spans(60, 100), spans(0, 60)), {})
     return await finder.incidents((T0_NS, T0_NS + 400 * 10**9)), causes
 
@@ -80,3 +88,24 @@ def test_diagnoses_equal_the_reference(
         ("1", True),
     ]
     assert causes.causes[0]["name"] == DATABASE
+
+
+def test_affected_users_are_counted_by_every_backend(query_shared_store):
+    def identified(service, span):
+        number = int.from_bytes(span.trace_id) // 40_503
+        ids = ("user.id", 1 + number % 4), ("tenant.id", "zoë")
+        own = ids if service == "api" else ()
+        return replace(span, attributes=(*span.attributes, *own))
+
+    async def count(reader):
+        finder = await _evaluated(reader)
+        body = await finder.incidents((T0_NS, T0_NS + 400 * 10**9))
+        await finder.add_affected(body["incidents"])
+        return body["incidents"][-1]["affected"]
+
+    spans = edited(traffic(during(60, 100, query_fails=True)), identified)
+    found = query_shared_store([spans], count)
+
+    assert found["summary"] == "It affected 4 users and 1 tenant."
+    users = [(each["id"], each["failed"]) for each in found["users"]["mostAffected"]]
+    assert users == [(name, 20) for name in "1234"]

@@ -80,6 +80,7 @@ parameters:
   maxAge: accepts a [shared response](#shared-responses) of up to this age, such as `5s`; at most `60s`
   wait: "`false` returns the [stored results](#shared-responses) at once"
   separateHealthChecks: "`true` moves [health checks](requests.md#health-checks) from the figures of a service to `healthChecks`"
+  affected: "`true` adds the [users and tenants](requests.md#affected-users) that an incident affected, from its spans"
   traces: "`true` adds the [queries](requests.md#from-a-figure-to-its-traces) of each operation, or `spansExpired`"
   preview: with `wait=false`, `true` lets the findings of a large range omit rare operations, slow versions and slow attribute values; the response then has `preview`
   incidents: "`true` adds `incidentId` to the findings that an incident explains"
@@ -341,14 +342,14 @@ sections:
       returns: TraceFindings
     /api/zs/incidents:
       summary: The `incidents` that overlap the range, ongoing ones first, and its `deployments`. An empty list means that there are none only if `state` is `current`. `notice` explains any other state, or names a blind spot. [Incidents](../internals/incidents.md#response) describes the fields.
-      query: start end since service environment maxAge wait
+      query: start end since service environment affected maxAge wait
       returns: Incidents
     /api/zs/evaluation:
       summary: The age of the stored incidents and error groups, which is 0 if they are `current`. During a backlog, `progress` is the evaluated share of the spans. `storedBytes` is the size of `incidents.db`.
       returns: EvaluationState
     /api/zs/incidents/{incident_id}:
       summary: One incident, whatever its time. Its `status` is `withdrawn` if later telemetry no longer shows it. 404 if it has expired or its spans were deleted.
-      query: traces wait
+      query: traces affected wait
       returns: Incident
     /api/zs/incidents/{incident_id}/changes:
       summary: The `logs` and OTLP `metrics` of `services` that changed with an incident. `before` and `during` are records per second, or medians. `values` has the steps of the incident's `series`.

@@ -1,4 +1,4 @@
-"""Browser tests of the header: trace ID lookup and keyboard shortcuts."""
+"""Browser tests of the header: the search box and keyboard shortcuts."""
 
 from collections.abc import Iterator
 
@@ -22,7 +22,7 @@ def _restore_viewport(page: Page) -> Iterator[None]:
 def test_trace_id_prefix_opens_trace(page: Page, ui: str) -> None:
     page.goto(f"{ui}/about")
     page.get_by_role("textbox", name="Trace ID").fill(TASK_ID[:12].upper())
-    page.get_by_role("button", name="Open").click()
+    page.get_by_role("button", name="Look up").click()
     expect(page).to_have_url(f"{ui}/trace/{TASK_ID}")
     expect(page.get_by_test_id("trace-id")).to_have_text(TASK_ID)
 

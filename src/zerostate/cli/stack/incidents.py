@@ -11,6 +11,7 @@ from zerostate.cli.options import seconds_of
 from zerostate.cli.output import print_json, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import check_response
+from zerostate.cli.stack.affected_users import affected_lines
 from zerostate.cli.stack.gaps import incident_gaps
 from zerostate.cli.stack.holds import hold_lines, withheld_line
 from zerostate.cli.text import format_time
@@ -28,6 +29,7 @@ _ENDINGS: Final = {
     "no_data": ", when its spans stopped",
 }
 _ID: Final = re.compile(r"[0-9a-f]{16}")
+_AFFECTED: Final = {"affected": "true"}
 _TRIAGE: Final = "/api/zs/triage"
 _OUTCOMES: Final = {
     "acknowledge": "acknowledged",
@@ -101,7 +103,7 @@ async def find_incident(query: QueryClient, name: str) -> Incident | None:
     if not _ID.fullmatch(name):
         return None
     try:
-        response = await query.request(f"/api/zs/incidents/{name}")
+        response = await query.request(f"/api/zs/incidents/{name}", _AFFECTED)
     except TraceNotFoundError as exc:
         match await query.request("/api/v3/services"):
             case {"services": list(services)} if name in services:
@@ -113,7 +115,7 @@ async def find_incident(query: QueryClient, name: str) -> Incident | None:
 
 
 async def fetch_incidents(query: QueryClient, params: Mapping[str, str]) -> Incidents:
-    response = await query.request("/api/zs/incidents", params)
+    response = await query.request("/api/zs/incidents", {**params, **_AFFECTED})
     return check_response(Incidents, response, "incidents")
 
 
@@ -187,6 +189,7 @@ def _details(incident: Incident) -> Iterator[str]:
     if mechanism := incident["mechanism"]:
         yield mechanism["evidence"]
     yield from _operation_lines(incident)
+    yield from affected_lines(incident)
     example, healthy = incident["example"], incident["healthyExample"]
     beside = f"; healthy trace {healthy['traceId']}" if healthy else ""
     if example["traceId"]:

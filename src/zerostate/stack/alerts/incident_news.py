@@ -39,10 +39,14 @@ from zerostate.trace_analysis.incidents.lifecycle.rounds import (
     Kind,
 )
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.wording.anonymity import without_identities
 from zerostate.trace_analysis.labels.service_directory import ServiceDirectory
 from zerostate.units import NS_PER_S
 
 _UPDATE_LEADS: Final = {"worsened": "Much worse", "revised": "Revised cause"}
+
+_DETAILS: Final = ("errors", "affected")
+"""The annotations that need spans, and are therefore updated only for a notification."""
 
 _ERRORS_TIMEOUT_S: Final = 5
 
@@ -142,7 +146,11 @@ class IncidentNews:
             or each.end_s * NS_PER_S >= check.since_ns
         ]
         wanted = {each.id for each in records}
-        found = [each for each in results.incidents if each[0].id in wanted]
+        found = [
+            (without_identities(each), chart)
+            for each, chart in results.incidents
+            if each.id in wanted
+        ]
         bodies = {
             e["id"]: e for e in self._finder.encode(found, check.now_ns / NS_PER_S)
         }
@@ -185,7 +193,7 @@ class IncidentNews:
             # It is reported later, unless it ends in the meantime.
             return None if record.is_open else replace(alert, state=State.RESOLVED)
         alert = replace(
-            await self._with_errors(alert, incident, check.now_ns),
+            await self._with_details(alert, incident, check.now_ns),
             state=State.FIRING,
             fired_ns=min(check.now_ns, int(incident["startTimeUnixNano"])),
         )
@@ -203,21 +211,21 @@ class IncidentNews:
         (record, incident), now_ns = current, check.now_ns
         # The labels identify the alert at the receiver, even if the cause is revised.
         text = {**self._alert(key, incident, now_ns).annotations}
-        text |= {k: v for k, v in tracked.annotations.items() if k == "errors"}
+        text |= {k: v for k, v in tracked.annotations.items() if k in _DETAILS}
         alert = replace(tracked, seen_ns=now_ns, annotations=text)
         # An earlier release may have reported what now has a hold, and so never opens.
         is_over = (
             "hold" in incident and not record.is_open and incident["endTimeUnixNano"]
         )
         if record.state is Kind.CLOSED or is_over:
-            alert = _up_to(await self._with_errors(alert, incident, now_ns), record)
+            alert = _up_to(await self._with_details(alert, incident, now_ns), record)
             end_ns = int(incident["endTimeUnixNano"] or 0)
             outcome = incident["status"] if is_over else record.transitions[-1].detail
             return close(alert, outcome, check, end_ns)
         is_muted = "acknowledgement" in incident or self._is_silenced(alert, incident)
         if is_muted or not (kind := _unreported(record, alert, UPDATES)):
             return alert
-        alert = await self._with_errors(alert, incident, now_ns)
+        alert = await self._with_details(alert, incident, now_ns)
         _announce(alert, "revised" if kind is Kind.REVISED else "worsened", check)
         return _up_to(alert, record)
 
@@ -225,6 +233,21 @@ class IncidentNews:
         """The page adds a silence under its own id, which may not be that of the alert."""
         return self._announcer.is_silenced(alert.labels) or self._announcer.is_silenced(
             {**alert.labels, "id": incident["id"]}
+        )
+
+    async def _with_details(
+        self, alert: Alert, incident: Incident, now_ns: int
+    ) -> Alert:
+        counted = incident.copy()
+        # An incident is reported even if its users cannot be counted.
+        with suppress(ZeroStateError):
+            await self._finder.add_affected([counted])
+        # An earlier count may have been exact, and would now be too low.
+        text = {k: v for k, v in alert.annotations.items() if k != "affected"}
+        if "affected" in counted:
+            text["affected"] = counted["affected"]["summary"]
+        return await self._with_errors(
+            replace(alert, annotations=text), incident, now_ns
         )
 
     async def _with_errors(

@@ -38,6 +38,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
 from zerostate.trace_analysis.reading import conditions as senders
 from zerostate.trace_analysis.reading.call_status import http_status
 from zerostate.trace_analysis.reading.error_records import is_error_event
+from zerostate.trace_analysis.reading.identities import is_identity
 from zerostate.trace_analysis.reading.requests import ABANDONED
 from zerostate.trace_analysis.reading.roles import min_wait_s, operation_name
 from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
@@ -284,8 +285,8 @@ def _exception_of(cause: TraceError) -> Mapping[str, AnyValue]:
 
 
 def user_hash(user: str) -> int:
-    """Return 64 bits that stand for a user id, or 0 without one."""
-    return int(stable_hash(user), 16) if user else 0
+    """Return 64 bits that stand for a user id, or 0 for a placeholder."""
+    return int(stable_hash(user), 16) if is_identity(user) else 0
 
 
 def _content_hash(cause: TraceError) -> str:

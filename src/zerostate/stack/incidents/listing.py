@@ -1,4 +1,4 @@
-"""Queries of the stored incidents. Nothing is computed from spans here."""
+"""Queries of the stored incidents. Only `add_affected` reads spans."""
 
 import asyncio
 import re
@@ -12,6 +12,7 @@ from zerostate.stack.derived.schemas import ConcurrentChanges
 from zerostate.stack.incidents import schemas
 from zerostate.stack.incidents.acceptances import accept
 from zerostate.stack.incidents.acknowledgements import OPEN, Acknowledgements
+from zerostate.stack.incidents.affected_users import AffectedUsersReader
 from zerostate.stack.incidents.concurrent_changes import period_ns, periods_of
 from zerostate.stack.incidents.display_names import displayed_change, displayed_incident
 from zerostate.stack.incidents.encoding import (
@@ -61,7 +62,7 @@ class IncidentListing:
         triage: TriageStore | None = None,
         reader: Reader | None = None,
     ) -> None:
-        """`triage` persists acknowledgements, and `reader` has the health checks of peers."""
+        """`triage` persists acknowledgements, and `reader` has users and the health checks of peers."""
         self._reader = reader
         self.evaluator: Final = evaluator
         self._acknowledgements = Acknowledgements(
@@ -127,6 +128,21 @@ class IncidentListing:
             else:
                 body["spansExpired"] = True
         return body
+
+    async def add_affected(self, bodies: Iterable[schemas.Incident]) -> None:
+        """Add the users and tenants to those incidents whose spans identify any."""
+        if self._reader is None:
+            return
+        users = AffectedUsersReader(self._reader)
+        for body in bodies:
+            if not (found := self._resolve(body["id"])):
+                continue
+            end_s = found[0].end_s if body["endTimeUnixNano"] else self._now_s()
+            if affected := await users.read(found[0], end_s):
+                body["affected"] = affected
+                brief = body["brief"]
+                who = [*brief["who"], schemas.BriefLine(text=affected["summary"])]
+                body["brief"] = {**brief, "who": who}
 
     async def _has_spans(self, incident: Incident) -> bool:
         minutes = await self.evaluator.data.sources.samples.minute_counts()

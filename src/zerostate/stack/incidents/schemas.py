@@ -3,7 +3,7 @@
 from typing import NotRequired, TypedDict
 
 from zerostate.stack.comparison.schemas import Cause, ExampleSpan, Reason
-from zerostate.stack.derived.schemas import Deployment
+from zerostate.stack.derived.schemas import Deployment, Precision
 from zerostate.stack.selection.schemas import AffectedTraces
 
 
@@ -91,6 +91,29 @@ class Brief(TypedDict):
     advice: str
 
 
+class AffectedIdentity(TypedDict):
+    id: str
+    affected: int
+    failed: int
+    traces: str
+
+
+class AffectedGroup(TypedDict):
+    count: int
+    precision: Precision
+    attribute: str
+    identifiedRequests: int
+    mostAffected: list[AffectedIdentity]
+
+
+class Affected(TypedDict):
+    summary: str
+    users: NotRequired[AffectedGroup]
+    tenants: NotRequired[AffectedGroup]
+    startUnixSeconds: int
+    endUnixSeconds: int
+
+
 class Incident(TypedDict):
     id: str
     title: NotRequired[str]
@@ -112,6 +135,7 @@ class Incident(TypedDict):
     affectedRequests: int
     failedRequests: int
     estimated: bool
+    affected: NotRequired[Affected]
     operations: list[AffectedOperation]
     omittedOperations: NotRequired[int]
     spansExpired: NotRequired[bool]

@@ -33,7 +33,7 @@ _ANY_OUTCOME: Final = Contents(
     has_failures=True, has_rejections=True, has_unmarked_failures=True
 )
 
-_ID_MARGIN_S: Final = 300
+ID_MARGIN_S: Final = 300
 """A request may start long before it suffers, and a frozen callee serves it long after."""
 
 _MARGIN_S: Final = 1
@@ -63,15 +63,15 @@ def affected_traces(
     service = Scope.of_service(impact.service, incident.main.environment)
     service = service._replace(is_respelled=True)
     scope = service.of_endpoint(impact.operation).where(_STARTS_WORK)
-    margin_s = _ID_MARGIN_S if affected else _MARGIN_S
+    margin_s = ID_MARGIN_S if affected else _MARGIN_S
     queries = AffectedTraces(
-        all=scope.spans(_in_traces(affected)),
+        all=scope.spans(in_traces(affected)),
         condition=scope.condition,
         startUnixSeconds=floor(incident.start_s - margin_s),
         endUnixSeconds=ceil(end_s + margin_s),
     )
     if failed:
-        queries["failed"] = scope.spans(_in_traces(failed))
+        queries["failed"] = scope.spans(in_traces(failed))
     elif impact.failed and incident.main.effect is Effect.REJECTING:
         queries["failed"] = scope.spans(_failure(incident, _ANY_OUTCOME))
     elif impact.failed:
@@ -83,7 +83,7 @@ def affected_traces(
     if inexact:
         queries["inexact"] = inexact
     # With only some of the ids, a comparison would take the other requests for healthy.
-    traces = "" if "all" in inexact else _in_traces(affected)
+    traces = "" if "all" in inexact else in_traces(affected)
     # The symptoms exclude the retry that succeeded in the same trace.
     contents = Contents(
         has_rejections=not traces, has_implied_failures=True, is_respelled=True
@@ -95,7 +95,7 @@ def affected_traces(
     return queries
 
 
-def _in_traces(lows: Sequence[int]) -> str:
+def in_traces(lows: Sequence[int]) -> str:
     """Return the condition for the traces whose ids have these lower halves, if any."""
     choices = "|".join(f"{low:016x}" for low in dict.fromkeys(lows))
     return f'trace:id =~ ".*({choices})"' if lows else ""

@@ -19,10 +19,33 @@ export interface Acknowledgement {
   timeUnixNano: string;
 }
 
+export interface Affected {
+  summary: string;
+  users?: AffectedGroup;
+  tenants?: AffectedGroup;
+  startUnixSeconds: number;
+  endUnixSeconds: number;
+}
+
 export interface AffectedEndpoint {
   service: string;
   name: string;
   count: number;
+}
+
+export interface AffectedGroup {
+  count: number;
+  precision: "exact" | "estimated" | "lower_bound";
+  attribute: string;
+  identifiedRequests: number;
+  mostAffected: AffectedIdentity[];
+}
+
+export interface AffectedIdentity {
+  id: string;
+  affected: number;
+  failed: number;
+  traces: string;
 }
 
 export interface AffectedOperation {
@@ -581,6 +604,7 @@ export interface Incident {
   failedRequests: number;
   /** `true` if the figures are extrapolated from sampled spans */
   estimated: boolean;
+  affected?: Affected;
   operations: AffectedOperation[];
   /** the number of affected operations that are not listed */
   omittedOperations?: number;

@@ -120,6 +120,8 @@ def test_users_are_exact_or_a_lower_bound(with_stack):
         assert group["users"] == {"count": 1, "precision": "exact"}
         [group] = await groups_of(stack, request(1, "late"))
         assert group["users"] == {"count": 2, "precision": "lower_bound"}
+        [group] = await groups_of(stack, request(200, "late", user="anonymous"))
+        assert group["users"] == {"count": 2, "precision": "lower_bound"}
         # Most of these are not diagnosed.
         groups = await groups_of(stack, *requests[4:])
         assert "at least 60 users" in next(error_lines({"groups": groups}, ""))

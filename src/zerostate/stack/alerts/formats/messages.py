@@ -226,12 +226,12 @@ def _summary(notification: Notification) -> str:
 
 
 def _details(notification: Notification) -> tuple[str, ...]:
-    """Return the reasons and the errors of an incident that its summary does not state."""
+    """Return the users, reasons and errors of an incident that its summary does not state."""
     annotations = notification.annotations if notification.is_news else {}
     reasons = annotations.get("reasons", "").splitlines()
     omitted = [each for each in reasons if each not in annotations["summary"]]
     errors = (f"Error: {each}" for each in annotations.get("errors", "").splitlines())
-    return "\n".join(omitted), "\n".join(errors)
+    return annotations.get("affected", ""), "\n".join(omitted), "\n".join(errors)
 
 
 def _truncated(text: str, max_chars: int) -> str:

@@ -10,6 +10,7 @@ from starlette.routing import BaseRoute, Route
 from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError, TraceNotFoundError
 from zerostate.stack.access.audit import actor_name, record_triage
+from zerostate.stack.api.params import get_param, parse_bool
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.time_range import range_ns
@@ -62,10 +63,18 @@ class IncidentsApi:
             params.get("environment", ""),
             waits=waits(request),
         )
+        await self._add_affected(request, body["incidents"])
         return json_response(body)
 
     async def _by_id(self, request: Request) -> Response:
-        return json_response(await self._find(request))
+        body = await self._find(request)
+        await self._add_affected(request, [body])
+        return json_response(body)
+
+    async def _add_affected(self, request: Request, bodies: list[Incident]) -> None:
+        param = get_param(request.query_params, "affected")
+        if param and parse_bool(*param):
+            await self._finder.add_affected(bodies)
 
     async def _changes(self, request: Request) -> Response:
         body = await self._finder.changes(

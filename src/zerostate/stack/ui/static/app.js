@@ -6,7 +6,6 @@
 import { listenForPartial, setStoredReader } from "./base/api.js";
 import { storedReader } from "./base/evaluation.js";
 import { notice } from "./base/dom.js";
-import { parseTraceId } from "./base/format.js";
 import { listenForKeys } from "./base/keyboard.js";
 import { updateLinks, updateNavigation, viewUrl } from "./base/navigation.js";
 import { errorNotice } from "./base/page.js";
@@ -111,13 +110,14 @@ document.querySelector(".skip")?.addEventListener("click", (event) => {
 
 const find = /** @type {HTMLFormElement} */ (document.getElementById("find"));
 const findInput = /** @type {HTMLInputElement} */ (document.getElementById("find-id"));
-const findError = /** @type {HTMLElement} */ (document.getElementById("find-error"));
-find.addEventListener("submit", (event) => {
+find.addEventListener("submit", async (event) => {
   event.preventDefault();
-  const id = parseTraceId(findInput.value);
-  findError.textContent = id ? "" : "Invalid trace ID: expected 1 to 32 hex digits, not all zeros.";
-  findInput.setAttribute("aria-invalid", String(!id));
-  if (id) navigate(`/trace/${id.traceId}${id.spanId ? `?span=${id.spanId}` : ""}`);
+  const [text, { signal }] = [findInput.value.trim(), navigation];
+  if (!text) return;
+  const { lookupUrl } = await import("./search/lookup.js");
+  const url = await lookupUrl(text, signal);
+  // Meanwhile, another view may have been opened, or other text entered.
+  if (!signal.aborted && text === findInput.value.trim()) navigate(url);
 });
 
 const showKeys = listenForKeys({

@@ -296,7 +296,18 @@ AI_MESSAGE_EVENTS: Final = {
 AI_EVENT_CONTENT: Final = "gen_ai.event.content"
 EVENT_NAME: Final = "event.name"
 
-USER: Final = ("user.id", "enduser.id", "user.hash")
+# On whose behalf a request is made. OpenTelemetry defines the dotted names of ``user`` and
+# ``enduser``, and none for tenants. Datadog writes ``usr.id``.
+USER: Final = (
+    *("user.id", "enduser.id", "user.hash", "enduser.pseudo.id"),
+    *("usr.id", "user_id", "userId", "app.user.id", "user.name", "user.email"),
+)
+TENANT: Final = (
+    *("tenant.id", "tenant_id", "tenantId", "app.tenant.id", "tenant.name", "tenant"),
+    *("organization.id", "organization_id", "organisation.id", "org.id", "org_id"),
+    *("customer.id", "customer_id", "customerId"),
+    *("account.id", "account_id", "accountId", "workspace.id", "workspace_id"),
+)
 
 LOG_MESSAGE: Final = ("logfire.msg",)
 

@@ -22,6 +22,7 @@ import { formatTimestamp } from "../services/format.js";
 import { gapCard, getGaps } from "../services/gaps.js";
 import { viewParams } from "../services/urls.js";
 import { actionBar } from "./actions.js";
+import { affectedCards } from "./affected.js";
 import { briefCard } from "./brief.js";
 import { concurrentClues, explainedOverlaps } from "./clues.js";
 import { changeCards } from "./concurrent_changes.js";
@@ -48,7 +49,7 @@ export async function show(page) {
   setTitle("Incident");
   const id = routePath(page.url).split("/")[2];
   const url = `/api/zs/incidents/${id}`;
-  const load = () => getJson(`${url}?traces=true`, page.signal);
+  const load = () => getJson(`${url}?traces=true&affected=true`, page.signal);
   /** @type {Incident} */
   let incident;
   try {
@@ -77,9 +78,10 @@ export async function show(page) {
     () => (showsTasks(incident) ? operationCard(incident) : signalCard(page, incident)),
     () => (showsTasks(incident) ? h("div") : operationCard(incident)),
     () => historyCard(history),
+    () => affectedCards(incident),
   ];
   const shown = parts.map((draw) => draw());
-  const [head, brief, signal, operations, transitions] = shown;
+  const [head, brief, signal, operations, transitions, affected] = shown;
   /** Return a function that draws a part again, when more of its data has arrived. */
   const redrawer = (/** @type {HTMLElement} */ part) => {
     const at = shown.indexOf(part);
@@ -156,6 +158,7 @@ export async function show(page) {
       ),
       missingEvidence(page, incident),
       operations,
+      affected,
       traces,
       comparisonCard(page, incident),
       changes && asyncSection(page, changes, (result) => changeCards(incident, result), "incident"),

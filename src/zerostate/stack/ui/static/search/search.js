@@ -20,6 +20,7 @@ import { searchForm } from "./form.js";
 import { storedNames } from "./names.js";
 import { noMatch, noSpansYet } from "./empty_state.js";
 import { remember } from "./recent.js";
+import { relatedLinks } from "./related.js";
 import { resultList, resultTypeOf } from "./results.js";
 import { isMetrics } from "./tokens.js";
 
@@ -69,6 +70,7 @@ export async function show(page) {
   page.view.replaceChildren(
     h("h1", { class: "visually-hidden" }, "Traces"),
     form.element,
+    relatedLinks(page, search),
     liveLine,
     results,
     files,

@@ -1,0 +1,76 @@
+// @ts-check
+// The search box of the header: a trace ID opens its trace, and any other text is searched for.
+
+/** @import { TimeRange } from "../base/timerange.js" */
+import { ApiError } from "../base/api.js";
+import { parseTraceId } from "../base/format.js";
+import { viewUrl } from "../base/navigation.js";
+import { readRange } from "../base/timerange.js";
+import { getOutline } from "../trace/api.js";
+import { findSpans } from "./api.js";
+import { wordsToTraceql } from "./conditions.js";
+import { PAGE_SIZE, searchUrl } from "./url_state.js";
+
+/** A number or word of fewer digits may be the prefix of a trace ID by chance. */
+const MIN_UNIQUE_DIGITS = 16;
+
+const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
+
+/**
+ * Return the URL that shows what a text stands for.
+ *
+ * @param {string} text Without surrounding white space.
+ * @param {AbortSignal} signal
+ */
+export async function lookupUrl(text, signal) {
+  const range = readRange(new URL(viewUrl("/search"), location.href).searchParams, Date.now());
+  const query = wordsToTraceql(text);
+  const wordsUrl = searchUrl({ query, range, show: "traces", sort: "", limit: PAGE_SIZE });
+  const digits = traceDigits(text);
+  const id = parseTraceId(digits || text);
+  if (!id) return wordsUrl;
+  const traceUrl = `/trace/${id.traceId}${id.spanId ? `?span=${id.spanId}` : ""}`;
+  // A traceparent or the URL of a trace can be nothing else.
+  if (!digits) return traceUrl;
+  if (await isMissing(digits, signal)) return wordsUrl;
+  const isWord = isShort(digits) && (await hasSpans(query, range, signal));
+  return isWord ? wordsUrl : traceUrl;
+}
+
+/**
+ * Return the digits of a word that may be a trace ID or its prefix, or an empty string.
+ *
+ * @param {string} word
+ */
+export function traceDigits(word) {
+  const digits = UUID.test(word) ? word.replaceAll("-", "") : word;
+  return /^[0-9a-f]+$/i.test(digits) ? (parseTraceId(digits)?.traceId ?? "") : "";
+}
+
+/** @param {string} digits */
+export const isShort = (digits) => digits.length < MIN_UNIQUE_DIGITS;
+
+/**
+ * Return whether no trace has this ID or prefix. The trace view explains any other failure.
+ *
+ * @param {string} digits
+ * @param {AbortSignal} signal
+ */
+export function isMissing(digits, signal) {
+  return getOutline(digits, signal).then(
+    () => false,
+    (error) => error instanceof ApiError && error.status === 404,
+  );
+}
+
+/**
+ * @param {string} query
+ * @param {TimeRange} range
+ * @param {AbortSignal} signal
+ */
+function hasSpans(query, range, signal) {
+  return findSpans({ query, range }, 1, "", signal).then(
+    ({ items }) => items.length > 0,
+    () => false,
+  );
+}

@@ -1,0 +1,199 @@
+"""The users and tenants that an incident affected, in responses and notifications."""
+
+import asyncio
+import json
+from functools import partial
+
+import pytest
+
+from kit.stack.incidents import erase, stored, watched
+from kit.stack.notifier import notifier
+from kit.stack.recording import Recording
+from kit.stack.temp_store import query_client
+from zerostate.cli.stack.incidents import incident_lines
+from zerostate.stack.incidents import affected_users
+from zerostate.stack.otlp import SpanKind
+from zerostate.trace_analysis.incidents.grouping import affected
+
+FAULT_S = range(300, 360)
+
+
+def shop(ids, *, inner=lambda _: {}, fails=FAULT_S.__contains__, weight=1, end_s=500):
+    """Return a request per second. `ids` and `inner` give the attributes of its two spans."""
+    spans = Recording()
+    for at_s in range(end_s):
+        error = "broken" if fails(at_s) else None
+        entry = spans.add(
+            "web GET /", at_s, 0.02, error=error and "", facts=ids(at_s), weight=weight
+        )
+        spans.add(
+            "web mysql",
+            at_s + 0.001,
+            parent=entry,
+            kind=SpanKind.CLIENT,
+            facts={"db.system": "mysql", **inner(at_s)},
+            error=error,
+        )
+    return spans.batch()
+
+
+def customers(at_s):
+    """Return ids in which one user makes half of the requests, and the users change over time."""
+    user = "heavy" if at_s % 2 else f"user-{at_s // 20}"
+    return {"user.id": user, "tenant.id": 1 + at_s % 3}
+
+
+async def incident_of(stack):
+    [incident] = await stack.incidents(520)
+    await stack.listing.add_affected([incident])
+    return incident
+
+
+def affected_of(spans):
+    async def scenario():
+        async with watched(spans) as stack:
+            return (await incident_of(stack)).get("affected")
+
+    return asyncio.run(scenario())
+
+
+def ranking(group):
+    return [(each["id"], each["affected"]) for each in group["mostAffected"]]
+
+
+def test_only_harmed_requests_count_and_each_counts_once():
+    found = affected_of(shop(customers, inner=customers))
+
+    assert found["summary"] == "It affected 4 users and 3 tenants."
+    others = [(f"user-{number}", 10) for number in (15, 16, 17)]
+    assert ranking(found["users"]) == [("heavy", 30), *others]
+    assert ranking(found["tenants"]) == [("1", 20), ("2", 20), ("3", 20)]
+    assert found["users"]["mostAffected"][0]["failed"] == 30
+
+
+def test_id_on_an_inner_span_identifies_the_request():
+    found = affected_of(shop(lambda _: {}, inner=customers))
+
+    assert found["summary"] == "It affected 4 users and 3 tenants."
+
+
+@pytest.mark.parametrize(
+    "value", ["", "Anonymous", "[redacted]", "****", 0, True, ("a", "b"), "x" * 200]
+)
+def test_request_with_a_placeholder_makes_the_count_a_lower_bound(value):
+    found = affected_of(shop(lambda at_s: {"enduser.id": value if at_s % 2 else "a"}))
+
+    assert found["summary"] == "It affected at least 1 user."
+    assert ranking(found["users"]) == [("a", 30)]
+
+
+def test_user_with_two_spellings_counts_once():
+    spellings = [{"user.id": 7}, {"user.id": "7"}, {"user.email": "a@example.com"}]
+
+    found = affected_of(shop(lambda at_s: spellings[at_s % 3]))
+
+    assert found["summary"] == "It affected at least 1 user."
+    assert ranking(found["users"]) == [("7", 40)]
+
+
+def test_trace_with_several_users_in_one_service_names_none():
+    spans = shop(lambda _: {"user.id": "a"}, inner=lambda _: {"user.id": "b"})
+    assert affected_of(spans) is None
+
+
+def test_sampled_traces_give_a_lower_bound():
+    found = affected_of(shop(customers, weight=4))
+
+    assert found["summary"] == "It affected at least 4 users and at least 3 tenants."
+
+
+@pytest.mark.parametrize(
+    ("module", "limit"),
+    [
+        (affected, "MAX_TRACES"),
+        (affected_users, "MAX_TRACES"),
+        (affected_users, "_BATCH_SPANS"),
+    ],
+)
+def test_partly_examined_incident_gives_a_lower_bound(monkeypatch, module, limit):
+    monkeypatch.setattr(module, limit, 10)
+
+    users = affected_of(shop(customers))["users"]
+
+    assert (users["precision"], users["count"]) == ("lower_bound", 2)
+    assert users["identifiedRequests"] == 10
+
+
+@pytest.mark.parametrize("user", [4711, "4711", 2**60, 'a"\\ } b'])
+def test_query_finds_the_traces_of_the_user(user):
+    spans = shop(lambda at_s: {"user.id": user if at_s % 10 == 0 else ""})
+    found = affected_of(spans)
+    params = {
+        "q": found["users"]["mostAffected"][0]["traces"],
+        "start": found["startUnixSeconds"],
+        "end": found["endUnixSeconds"],
+        "limit": 200,
+    }
+
+    response = query_client(spans).get("/tempo/api/search", params=params)
+
+    assert len(response.json()["traces"]) == 50
+
+
+def test_store_without_ids_is_not_searched(monkeypatch):
+    async def scenario():
+        async with watched(shop(lambda _: {})) as stack:
+            [incident] = await stack.incidents(520)
+            monkeypatch.delattr(type(stack.store.reader), "find_spans")
+            await stack.listing.add_affected([incident])
+            assert "affected" not in incident
+
+    asyncio.run(scenario())
+
+
+def test_ids_are_not_stored_and_vanish_with_their_spans():
+    spans = shop(customers)
+    [[scoped]] = (each.scope_spans for each in spans.resource_spans)
+    heavy = [e.trace_id for e in scoped.spans if ("user.id", "heavy") in e.attributes]
+
+    async def scenario():
+        async with watched(spans) as stack:
+            incident = await incident_of(stack)
+            text = "\n".join(
+                incident_lines(await stack.body() | {"incidents": [incident]})
+            )
+            assert "most requests by user.id: heavy (30 affected, 30 failed)" in text
+            assert b"heavy" not in stored(stack)
+
+            await erase(stack, heavy)
+
+            incident = await incident_of(stack)
+            assert incident["affected"]["users"]["count"] == 3
+            assert "heavy" not in json.dumps(incident)
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("target", ["webhook", "slack"])
+def test_notification_has_counts_and_no_id_even_if_one_is_the_reason(tmp_path, target):
+    def ids(at_s):
+        return {"user.id": "heavy" if at_s % 2 else "light", "tenant.id": "acme"}
+
+    spans = partial(shop, ids, fails=lambda at_s: at_s >= 300 and at_s % 2)
+
+    async def scenario():
+        async with notifier(tmp_path, f"{target}: http://127.0.0.1:1/hook\n") as stack:
+            await stack.store.write(spans(end_s=420))
+            stack.clock.now_s = 400
+            await stack.tick()
+            await stack.tick()
+            [incident] = (await stack.listing.incidents((0, 2**63)))["incidents"]
+            assert "user.id = heavy" in incident["summary"]
+            return json.dumps(stack.messages)
+
+    sent = asyncio.run(scenario())
+
+    assert "It affected 1 user and 1 tenant." in sent
+    assert "user.id = [redacted]" in sent
+    assert "heavy" not in sent
+    assert "acme" not in sent
