@@ -213,6 +213,7 @@ def test_native_responses_match_their_schemas(tmp_path):
                     "aliases",
                     "attributes",
                     "clocks",
+                    "destinations",
                     "logs",
                     "notifications",
                     "spans",

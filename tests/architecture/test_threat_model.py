@@ -3,7 +3,7 @@
 import re
 
 from architecture.repository import ROOT
-from zerostate.stack.ui.guard import TRIAGE_PREFIX, WRITING_PATHS
+from zerostate.stack.ui.guard import DESTINATIONS_PREFIX, TRIAGE_PREFIX, WRITING_PATHS
 
 
 def test_every_threat_cites_existing_tests() -> None:
@@ -31,6 +31,8 @@ def test_every_non_get_route_is_classified_as_read_or_write() -> None:
     routes = re.findall(r'Route\(\s*"([^"]+)",[^\["]*methods=\["(\w+)"', source)
     paths = {path for path, method in routes if method != "GET"}
     triage_paths = {path for path in paths if path.startswith(TRIAGE_PREFIX)}
+    notify_paths = {path for path in paths if path.startswith(DESTINATIONS_PREFIX)}
 
     assert triage_paths
-    assert paths - triage_paths == read_only_paths | WRITING_PATHS
+    assert notify_paths
+    assert paths - triage_paths - notify_paths == read_only_paths | WRITING_PATHS

@@ -6,7 +6,7 @@ conventions: |
   On loopback, no token is needed by default. With `--host`, send `Authorization: Bearer TOKEN`; see
   [Access](../operate/access.md). `/v1/*` and `/api/zs/import` require the write permission,
   `/api/zs/delete` and the paths below it the delete permission, `POST` requests under `/api/zs/triage` the triage permission,
-  and the other routes of the UI port the read permission. The UI port rejects cross-origin requests.
+  those under `/api/zs/destinations` the notify permission and `Content-Type: application/json`, and the other routes of the UI port the read permission. The UI port rejects cross-origin requests.
 
   ## Errors
 
@@ -66,9 +66,11 @@ parameters:
   status: "`resolved`, `ignored` or `open`"
   status@errors: "`all` (the default), `unresolved`, `regressed`, `resolved` or `ignored`"
   words@errors: case-insensitive substrings of the title, operation, message, frames or endpoints
+  words@queries: case-insensitive substrings of the statement or its database; they do not change `totalNano`
   sort@errors: "`impact` (the default), `count`, `last-seen` or `first-seen`"
   group@errors: the `id` of one group or a unique prefix; adds its `stackTrace`
   database: the name of a database in the service graph
+  destination: the `name` of a saved destination
   silence_id: the `id` of a silence
   labels: JSON object of the labels that a notification must all have
   start@silence: when the silence starts, as an RFC 3339 or Unix time; now by default, and at most 365 days ahead
@@ -141,6 +143,7 @@ parameters:
 # Fields of the types in the stack's `*schemas.py` modules, as `field` or `Type.field`.
 fields:
   jobSummary: where the time of the trace's first job went
+  Incident.outcome: "what `failedRequests` and each operation's `failed` count: `failed`, `rejected`, or `failed or rejected`"
   jobTasks: number of that job's tasks
   p50: median duration in µs, estimated from a histogram
   p95: 95th percentile in µs, estimated
@@ -374,14 +377,14 @@ sections:
       returns: RankedFindings
     /api/zs/queries:
       summary: The 100 database statements with the most total time, of `queryCount`; see [Queries](queries.md). Unless `complete`, some minutes have not been counted yet.
-      query: start end since service environment database wait
+      query: start end since service environment database words@queries wait
       returns: RankedQueries
     /api/zs/gaps:
       summary: The facts that services do not send, each with a remedy; see [Gaps](gaps.md). Only a gap of the kind `exceptions` has `operations`. Unless `complete`, gaps may be missing.
       query: start end since service environment kinds
       returns: Gaps
     /api/zs/errors:
-      summary: Failed traces and logged exceptions in `groups` by error origin. Unless `complete`, groups may be missing.
+      summary: Failed traces and logged exceptions in `groups` by error origin. Unless `complete`, groups may be missing; `lagging` means that some traces have yet to be analysed.
       query: start end since service environment preview status@errors words@errors sort@errors group@errors maxAge wait
       returns: ErrorGroups
     /api/zs/errors/{group_id}/history:
@@ -475,8 +478,27 @@ sections:
       summary: Ends an active or pending silence, and returns the others.
       returns: SilenceList
     /api/zs/triage/alerts/test:
-      summary: Sends a test message to each destination. A delivery that failed has a `problem`.
+      summary: Sends a test message to each destination; to saved ones only with the notify permission. A delivery that failed has a `problem`.
       returns: TrialDeliveries
+    /api/zs/destinations:
+      summary: The `destinations` of notifications, without their addresses. `denial` is the reason why this client cannot change them.
+      returns: DestinationList
+    /api/zs/destinations/test:
+      summary: Sends a test message to the `address` in the body. Its `kind` (`slack`, `discord`, `teams` or `ntfy`) is optional for the public services. A delivery that failed has a `problem`.
+      body: [application/json]
+      returns: TestedDestination
+    /api/zs/destinations/add:
+      summary: Saves the `address` and `kind` in the body, without a test. `added` is false if a destination already has this address.
+      body: [application/json]
+      returns: AddedDestination
+    /api/zs/destinations/{destination}/test:
+      summary: Sends a test message to a saved destination. The body is ignored.
+      body: [application/json]
+      returns: TestedDestination
+    /api/zs/destinations/{destination}/remove:
+      summary: Removes a saved destination, and counts its queued notifications as `dropped`. The body is ignored.
+      body: [application/json]
+      returns: RemovedDestination
     /api/zs/alerts/check:
       summary: Backtests a rules file against stored spans. Each of `rules` has an `error` or the periods in which it would have `fired`.
       query: since@backtest

@@ -23,6 +23,7 @@ from response_types import (
 from starlette.routing import Mount
 
 from zerostate.stack.api.native.deletions import DeletionsApi
+from zerostate.stack.api.native.destinations import DestinationsApi
 from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
 from zerostate.stack.api.native.silences import SilencesApi
 from zerostate.stack.api.native.status import status_route
@@ -66,6 +67,7 @@ def endpoints() -> dict[str, Json]:
     stack_routes = [
         status_route(stub, stub, stub),
         ImportApi(stub).route(),
+        *DestinationsApi(stub).routes(),
         *SilencesApi(stub).routes(),
         *DeletionsApi(stub, stub, stub, stub).routes(),
         *pipeline_stats_routes(stub, stub, stub),

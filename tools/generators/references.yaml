@@ -84,6 +84,7 @@ setting_options:
     trusted_proxies: --trusted-proxy
     user_header: --user-header
     triage_users: --triage-user
+    notify_users: --notify-user
     audit_log: --audit-log
 
 # Methods that only implement an interface, which the page describes once.

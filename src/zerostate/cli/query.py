@@ -55,6 +55,13 @@ _TRACE_LINK: Final = re.compile(
 )
 """A link to the page of a trace or job, or its end from the id onwards."""
 
+_PERMISSIONS: Final = (
+    ("/api/zs/delete", "delete"),
+    ("/api/zs/triage", "triage"),
+    ("/api/zs/destinations/", "notify"),
+)
+"""The permissions other than read, by the start of the path."""
+
 _BAD_REQUEST: Final = 400
 _UNAUTHORIZED: Final = 401
 _FORBIDDEN: Final = 403
@@ -88,6 +95,7 @@ class QueryClient:
         max_bytes: int = MAX_RESPONSE_BYTES,
         content: str | None = None,
         timeout_s: float = SEARCH_TIMEOUT_S,
+        headers: Mapping[str, str] | None = None,
     ) -> object:
         """Send a GET request, or a POST with `content`, and return the decoded JSON.
 
@@ -96,15 +104,15 @@ class QueryClient:
             TraceNotFoundError: The requested trace does not exist.
             QueryError: The stack is unreachable or the response is invalid.
         """
-        status, body = await self._get(path, params, max_bytes, timeout_s, content)
+        status, body = await self._get(
+            path, params, max_bytes, timeout_s, content, headers=headers
+        )
         if status == _BAD_REQUEST:
             message = _api_error(body) or body[:1000].decode("utf-8", "replace")
             raise InvalidQueryError(message)
         if status == _NOT_FOUND and (problem := _api_error(body)) is not None:
             raise TraceNotFoundError(problem)
-        needed = (
-            name for name in ("delete", "triage") if path.startswith(f"/api/zs/{name}")
-        )
+        needed = (name for start, name in _PERMISSIONS if path.startswith(start))
         return self._document(status, body, next(needed, "read"))
 
     async def trace(self, trace_id: str, *, with_running: bool = False) -> Trace:
@@ -179,6 +187,8 @@ class QueryClient:
         max_bytes: int = MAX_RESPONSE_BYTES,
         timeout_s: float = TIMEOUT_S,
         content: str | None = None,
+        *,
+        headers: Mapping[str, str] | None = None,
     ) -> tuple[int, bytes]:
         import httpx  # noqa: PLC0415  # would add 0.25 s to --help
 
@@ -187,6 +197,7 @@ class QueryClient:
             path,
             params=params,
             content=content,
+            headers=headers,
             timeout=timeout_s,
         )
         try:

@@ -24,12 +24,14 @@ from zerostate.stack.config.settings import (
 from zerostate.stack.server.cors import ORIGINS_VARIABLE
 from zerostate.stack.server.process_setup import prepare_process
 from zerostate.stack.server.public_url import (
+    NOTIFY_USERS_VARIABLE,
     TRIAGE_USERS_VARIABLE,
     TRUSTED_PROXIES_VARIABLE,
 )
 
 _IRREGULAR_VARIABLES: Final = {
     "cors_origin": ORIGINS_VARIABLE,
+    "notify_user": NOTIFY_USERS_VARIABLE,
     "triage_user": TRIAGE_USERS_VARIABLE,
     "trusted_proxy": TRUSTED_PROXIES_VARIABLE,
 }

@@ -125,8 +125,10 @@ def test_failing_destination_is_reported_everywhere(
 
 def test_alerts_view_shows_example_without_rules(phone: Page, ui: str) -> None:
     phone.goto(f"{ui}/alerts")
-    expect(phone.get_by_test_id("notice-empty")).to_contain_text("alerts check")
-    expect(phone.get_by_test_id("notice-empty")).to_contain_text(f"--url {ui}")
+    example = phone.get_by_test_id("rules-example")
+    example.get_by_text("Add your own conditions").click()
+    expect(example).to_contain_text("alerts check")
+    expect(example).to_contain_text(f"--url {ui}")
     accessible(phone)
 
 

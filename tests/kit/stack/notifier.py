@@ -46,8 +46,21 @@ class Notifier:
         )
         self.listing = self.analyses.incidents
         self.errors = self.analyses.errors
-        self.alerting = Alerting(
-            WatchedRules(self.directory / "alerts.yaml"),
+        self.silences = silences
+        self.alerting = self.create_alerting(
+            WatchedRules(self.directory / "alerts.yaml")
+        )
+        api = AlertsApi(self.alerting, reader, lambda: 0, self.clock)
+        app = Starlette(routes=[*SilencesApi(silences).routes(), *api.routes()])
+        guard = AccessGuard(
+            app, host="127.0.0.1", audit=AuditLog(self.directory / "audit")
+        )
+        self.http = checked_client(guard)
+
+    def create_alerting(self, watched):
+        reader, silences = self.store.reader, self.silences
+        return Alerting(
+            watched,
             reader=with_logged_exceptions(reader, self.store.logs),
             directory=self.directory,
             page_url=PAGE,
@@ -57,12 +70,6 @@ class Notifier:
             silences=silences,
             storage_problem=lambda: self.storage_problem,
         )
-        api = AlertsApi(self.alerting, reader, lambda: 0, self.clock)
-        app = Starlette(routes=[*SilencesApi(silences).routes(), *api.routes()])
-        guard = AccessGuard(
-            app, host="127.0.0.1", audit=AuditLog(self.directory / "audit")
-        )
-        self.http = checked_client(guard)
 
     def restart(self):
         self.close()

@@ -12,6 +12,7 @@ from zerostate.cli.options import (
     Verbose,
 )
 from zerostate.cli.output import (
+    json_errors,
     run_async,
 )
 from zerostate.cli.parameters import argument, option
@@ -20,8 +21,80 @@ from zerostate.cli.parameters import argument, option
 # ruff: noqa: PLC0415
 
 alerts_app = typer.Typer(
-    help="List and silence alerts, and check rules and destinations."
+    help="Add destinations, list and silence alerts, and check rules."
 )
+
+
+@alerts_app.command()
+def add(
+    address: Annotated[
+        str | None,
+        argument(
+            "ADDRESS",
+            "Webhook or topic URL. Default: prompt for it, or read standard input,"
+            " which keeps it out of the shell's history.",
+        ),
+    ] = None,
+    *,
+    kind: Annotated[
+        str,
+        option(
+            "--kind KIND",
+            "slack, discord, teams or ntfy, for a self-hosted server; for Mattermost,"
+            " slack. Default: detected from the host.",
+        ),
+    ] = "",
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Test and save a Slack, Discord, Teams or ntfy address.
+
+    The running stack sends a test message. If it is accepted, the stack saves the address
+    and reports incidents, new errors and alerts there. Otherwise, the exit code is 3.
+    Needs the notify permission.
+    """
+    from zerostate.cli.stack.destinations import add_destination, read_address
+
+    with json_errors(as_json=as_json):
+        address = read_address(address)
+    return run_async(
+        add_destination(address, kind, url=url, as_json=as_json), as_json=as_json
+    )
+
+
+@alerts_app.command()
+def destinations(
+    url: StackUrl = DEFAULT_UI_URL,
+    *,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """List the destinations, with their last delivery or error."""
+    from zerostate.cli.stack.destinations import list_destinations
+
+    return run_async(list_destinations(url=url, as_json=as_json), as_json=as_json)
+
+
+@alerts_app.command()
+def remove(
+    name: Annotated[
+        str, argument("NAME", "Name from 'zerostate alerts destinations'.")
+    ],
+    *,
+    url: StackUrl = DEFAULT_UI_URL,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Remove a saved destination.
+
+    Its queued notifications are dropped. Needs the notify permission.
+    """
+    from zerostate.cli.stack.destinations import remove_destination
+
+    return run_async(
+        remove_destination(name, url=url, as_json=as_json), as_json=as_json
+    )
 
 
 @alerts_app.command("list")
@@ -101,8 +174,8 @@ def send_test(
 ) -> int:
     """Send a test message to each destination, and print the results.
 
-    Without FILE, the running stack sends them, which needs the triage permission. Exits
-    with 3 unless every destination accepts its message and no secret is empty.
+    Without FILE, the running stack sends them, which needs the triage permission, and
+    for saved destinations the notify permission too. Exits with 3 unless every destination accepts its message and no secret is empty.
     """
     from zerostate.cli.stack.alert_trial import try_destinations
 

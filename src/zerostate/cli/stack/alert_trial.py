@@ -32,8 +32,9 @@ async def try_destinations(file: Path | None, *, url: str, as_json: bool) -> int
     deliveries, warnings = result["deliveries"], result["warnings"]
     if not (deliveries or warnings):
         raise ConfigError(
-            f"{file or 'the stack'} has no destination; add one, such as 'slack: URL', "
-            "to the file of 'zerostate up --alerts FILE'"
+            f"{file} has no destination; add one, such as 'slack: URL'"
+            if file
+            else "the stack has no destination; add one with 'zerostate alerts add'"
         )
     if as_json:
         print_json(result)

@@ -59,15 +59,14 @@ async def list_alerts(*, url: str, as_json: bool) -> int:
         return EXIT_OK
     if status["file"]:
         print_text(alert_table(status))
-        if not status["webhook"]:
-            print_notes(["no destination is configured, so alerts are only logged"])
     else:
-        print_notes(
-            [
-                "no alerting rules are loaded; use 'zerostate up --alerts FILE'",
-                "no destination is configured, so no notifications are sent",
-            ]
+        print_notes(["no alerting rules are loaded; use 'zerostate up --alerts FILE'"])
+    if not status["webhook"]:
+        effect = (
+            "alerts are only logged" if status["file"] else "no notifications are sent"
         )
+        remedy = "add one with 'zerostate alerts add'"
+        print_notes([f"no destination is configured, so {effect}; {remedy}"])
     if status["problem"]:
         print_notes(
             [f"reload failed, the previous rules remain active: {status['problem']}"]

@@ -76,6 +76,13 @@ def add(
             "Allow resolving errors, acting on incidents and silencing alerts.",
         ),
     ] = False,
+    notify: Annotated[
+        bool,
+        option(
+            "--notify",
+            "Allow testing, saving and removing destinations of notifications.",
+        ),
+    ] = False,
     expires: Annotated[
         str | None,
         option(
@@ -99,14 +106,15 @@ def add(
         "write": write,
         "delete": delete,
         "triage": triage,
+        "notify": notify,
     }
     permissions = [permission for permission, is_set in chosen.items() if is_set]
     with json_errors(as_json=as_json):
         if not permissions:
             raise ConfigError(
                 "no permission specified; use --read to query traces, --write to send "
-                "spans, --delete to delete data, --triage to resolve errors, or several "
-                "of them"
+                "spans, --delete to delete data, --triage to resolve errors, --notify to "
+                "change destinations, or several of them"
             )
         expiry = None if expires is None else _parse_expiry(expires)
         directory = _directory(data)
@@ -129,6 +137,8 @@ def add(
         print_notes(["To delete data with the CLI, set ZEROSTATE_TOKEN."])
     if triage and not read:
         print_notes(["To triage in the web UI or the CLI, a token also needs --read."])
+    if notify and not read:
+        print_notes(["To list destinations or use the web UI, it also needs --read."])
     return EXIT_OK
 
 

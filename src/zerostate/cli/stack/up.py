@@ -39,6 +39,7 @@ from zerostate.stack.config.settings import (
 from zerostate.stack.config.store_address import STORE_VARIABLE
 from zerostate.stack.server.cors import ORIGINS_VARIABLE
 from zerostate.stack.server.public_url import (
+    NOTIFY_USERS_VARIABLE,
     PUBLIC_URL_VARIABLE,
     TRIAGE_USERS_VARIABLE,
     TRUSTED_PROXIES_VARIABLE,
@@ -139,12 +140,21 @@ TriageUsers = Annotated[
         envvar=TRIAGE_USERS_VARIABLE,
     ),
 ]
+NotifyUsers = Annotated[
+    list[str] | None,
+    option(
+        "NAME",
+        "User of --user-header who may also test, save and remove destinations of"
+        " notifications; repeatable, or * for all. Default: none.",
+        envvar=NOTIFY_USERS_VARIABLE,
+    ),
+]
 AuditLog = Annotated[
     Path | None,
     option(
         "DIR",
         "Directory for a log of sign-ins, failed authentication, queries and"
-        " deletions; must be outside --data. Default: no audit log.",
+        " changes; must be outside --data. Default: no audit log.",
         envvar=AUDIT_LOG_VARIABLE,
     ),
 ]
@@ -259,7 +269,8 @@ def up(
         Path | None,
         option(
             "FILE",
-            "File with notification destinations and alerting rules; see 'Get alerts' in the manual. Default: no alerts.",
+            "File with alerting rules and destinations; see 'Get alerts' in the manual."
+            " To be notified in a chat, 'zerostate alerts add' suffices.",
             envvar=ALERTS_VARIABLE,
         ),
     ] = None,
@@ -282,6 +293,7 @@ def up(
     trusted_proxy: TrustedProxies = None,
     user_header: UserHeader = "",
     triage_user: TriageUsers = None,
+    notify_user: NotifyUsers = None,
     audit_log: AuditLog = None,
     health_socket: HealthSocket = False,
     json_logs: Annotated[

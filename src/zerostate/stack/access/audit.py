@@ -1,4 +1,4 @@
-"""The audit log of sign-ins, authentication failures, queries, deletions and triage."""
+"""The audit log of sign-ins, authentication failures, queries and changes."""
 
 import logging
 import os
@@ -17,7 +17,7 @@ from zerostate.errors import ConfigError, StoreUnavailableError
 from zerostate.stack.access.audit_file import append_entry, open_for_append
 from zerostate.units import NS_PER_S
 
-Event = Literal["sign_in", "auth_failure", "query", "deletion", "triage"]
+Event = Literal["sign_in", "auth_failure", "query", "deletion", "triage", "destination"]
 Fields = Mapping[str, object]
 
 FILE_NAMES: Final[Mapping[Event, str]] = {
@@ -26,6 +26,7 @@ FILE_NAMES: Final[Mapping[Event, str]] = {
     "query": "queries.jsonl",
     "deletion": "deletions.jsonl",
     "triage": "triage.jsonl",
+    "destination": "destinations.jsonl",
 }
 """Each kind of event has its own file, so a flood of one cannot displace another."""
 
@@ -126,7 +127,7 @@ class AuditLog:
         self._record("query", (*actor.items(), method, path, repr(stable)), fields)
 
     def change(self, event: Event, fields: Fields) -> None:
-        """Record a deletion or a triage decision durably.
+        """Record a change, such as a deletion, durably.
 
         Raises:
             StoreUnavailableError: The entry was not written.
@@ -185,7 +186,7 @@ class AuditLog:
 
 
 def attach(scope: Scope, log: AuditLog | None, actor: Fields) -> None:
-    """Enable `actor_name`, `record_deletion` and `record_triage` for a request of `actor`."""
+    """Enable `actor_name` and the ``record_*`` functions for a request of `actor`."""
     scope[_TRAIL_KEY] = (log, actor)
 
 
@@ -207,6 +208,11 @@ def record_deletion(scope: Scope, **fields: object) -> None:
 def record_triage(scope: Scope, **fields: object) -> None:
     """Like `record_deletion`, for a triage decision. Pass no text from the request."""
     _record_change(scope, "triage", fields)
+
+
+def record_destination(scope: Scope, **fields: object) -> None:
+    """Like `record_deletion`, for an action on a destination. Never pass its address."""
+    _record_change(scope, "destination", fields)
 
 
 def _record_change(scope: Scope, event: Event, fields: Fields) -> None:

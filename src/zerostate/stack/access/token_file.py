@@ -24,10 +24,10 @@ from zerostate._base.platform.files import (
 from zerostate.errors import ConfigError
 from zerostate.stack.access.tokens import (
     EXTENDED_KEY,
+    FLAG_KEYS,
     FORMAT_VERSION,
     READ_WRITE,
     TOKENS_FILE,
-    TRIAGE_KEY,
     Permission,
     Token,
     new_secret,
@@ -129,7 +129,7 @@ def _locked(data_dir: Path) -> Iterator[Path]:
 def _write(path: Path, tokens: Iterable[Token]) -> None:
     lists: dict[str, list[object]] = {"tokens": []}
     for token in tokens:
-        permissions = token.permissions - {"triage"}
+        permissions = token.permissions.difference(FLAG_KEYS)
         entry: dict[str, object] = {
             "name": token.name,
             "permissions": sorted(permissions),
@@ -138,8 +138,9 @@ def _write(path: Path, tokens: Iterable[Token]) -> None:
         }
         if token.expires:
             entry["expires"] = token.expiry_text
-        if "triage" in token.permissions:
-            entry[TRIAGE_KEY] = True
+        for permission, key in FLAG_KEYS.items():
+            if permission in token.permissions:
+                entry[key] = True
         is_extended = token.expires or permissions - READ_WRITE
         lists.setdefault(EXTENDED_KEY if is_extended else "tokens", []).append(entry)
     document = {"version": FORMAT_VERSION, **lists}

@@ -4,7 +4,7 @@ import hashlib
 import hmac
 import logging
 import secrets
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -16,9 +16,10 @@ from zerostate.errors import ConfigError
 from zerostate.stack.access.file_watcher import FileWatcher
 from zerostate.units import NS_PER_S
 
-Permission = Literal["read", "write", "delete", "triage"]
+Permission = Literal["read", "write", "delete", "triage", "notify"]
 """``read`` grants access to the web UI and its APIs; ``write`` allows sending spans;
-``delete`` allows deleting traces and logs; ``triage`` allows changing the triage store."""
+``delete`` allows deleting traces and logs; ``triage`` allows changing the triage store;
+``notify`` allows testing, saving and removing destinations of notifications."""
 
 PERMISSIONS: Final[tuple[Permission, ...]] = get_args(Permission)
 
@@ -32,8 +33,11 @@ EXTENDED_KEY: Final = "extended_tokens"
 """The file's list of tokens that expire or may delete. Released versions ignore it. In
 ``tokens``, they would ignore the expiry, and reject the file for the unknown permission."""
 
-TRIAGE_KEY: Final = "may_triage"
-"""A token's flag for the triage permission. Released versions ignore it, whereas they
+FLAG_KEYS: Final[Mapping[Permission, str]] = {
+    "triage": "may_triage",
+    "notify": "may_notify",
+}
+"""The permissions that are stored as flags. Earlier versions ignore a flag, whereas they
 would reject the file for an unknown name in ``permissions``."""
 
 _MAX_FILE_BYTES: Final = 8 << 20
@@ -99,7 +103,7 @@ def _digest_of_session(session: str) -> str:
 
 
 def full_access_token(secret: str) -> Token:
-    """Return an in-memory token with every permission except to delete."""
+    """Return an in-memory token that may read, write and triage."""
     return Token(
         name="(not stored)",
         permissions=READ_WRITE | {"triage"},
@@ -201,8 +205,9 @@ def _token(entry: object, path: Path) -> Token:
             "created": str(created),
             **optional,
         } if all(permission in PERMISSIONS for permission in permissions):
-            if optional.get(TRIAGE_KEY) is True:
-                permissions.append("triage")
+            permissions += (
+                name for name, key in FLAG_KEYS.items() if optional.get(key) is True
+            )
             return Token(
                 name=name,
                 permissions=frozenset(permissions),

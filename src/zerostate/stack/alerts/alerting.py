@@ -132,6 +132,7 @@ class Alerting:
         self._write_lock = asyncio.Lock()
         self._store_lock = threading.Lock()
         self._evaluation_lock = asyncio.Lock()
+        self._reload_lock = asyncio.Lock()
         self._topic_locks = {name: asyncio.Lock() for name in TOPICS}
         self._failure_log = FailureLog("writing alerts")
 
@@ -154,14 +155,19 @@ class Alerting:
                 await self._check_news(name)
         return delay_s
 
+    async def reload(self, look: Callable[[], bool]) -> None:
+        """Call `look`, a method of `watched`, and apply the rules if it reports a change."""
+        async with self._reload_lock:
+            if await asyncio.to_thread(look) or self._is_first:
+                self._is_first = False
+                self._last_ns.clear()
+                self._measurements.clear()
+                self.sender.configure(self.watched.rules.destinations)
+                async with self._evaluation_lock:
+                    await self._resolve_removed_rules()
+
     async def _evaluate_rules(self) -> float:
-        if await asyncio.to_thread(self.watched.look) or self._is_first:
-            self._is_first = False
-            self._last_ns.clear()
-            self._measurements.clear()
-            self.sender.configure(self.watched.rules.destinations)
-            async with self._evaluation_lock:
-                await self._resolve_removed_rules()
+        await self.reload(self.watched.look)
         await self.unrouted.drop_obsolete()
         await self._check_storage()
         for group in self.watched.rules.groups:

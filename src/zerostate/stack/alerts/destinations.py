@@ -1,4 +1,4 @@
-"""The receivers of notifications, as a rules file defines them."""
+"""The receivers of notifications, as a rules file or a saved address defines them."""
 
 import hashlib
 import re
@@ -30,6 +30,9 @@ from zerostate.trace_analysis.reading.service_names import ENVIRONMENT_KEYS
 MAX_DESTINATIONS: Final = 50
 """Each has its own connection and its own series in ``/metrics``."""
 
+SAVED_NAME: Final = r"saved-[a-z]+-\d{1,18}"
+"""The pattern of a saved destination's name, which no name from a rules file matches."""
+
 _HOST_NAME: Final = re.compile(r"[\w.-]+|\[[\w.:]+\]", re.ASCII)
 
 _STRING: Final = "tag:yaml.org,2002:str"
@@ -60,12 +63,15 @@ class Destination:
     """A receiver. Its `name` is its kind, with a number from the second of that kind on.
 
     `variant` numbers those that differ only in their headers, such as a tenant's name.
+    `is_saved` marks an address that came through the API. Its requests follow no redirect
+    and reach no metadata service, and its errors never quote the receiver.
     """
 
     kind: str
     name: str
     settings: _Settings
     variant: int = 0
+    is_saved: bool = False
 
     @property
     def traits(self) -> Kind:
@@ -89,6 +95,18 @@ class Destination:
         return self.traits.endpoint(self.settings.url)
 
     @property
+    def address(self) -> str:
+        """A secret key that is the same for different spellings of the URL."""
+        url = urlsplit(self.endpoint if self.kind == "discord" else self.settings.url)
+        port = url.port or {"http": 80, "https": 443}.get(url.scheme)
+        return f"{url.scheme} {url.hostname} {port} {url.path.rstrip('/')} {url.query}"
+
+    @property
+    def host(self) -> str:
+        """The host and any port, which are the only parts of the URL that may be shown."""
+        return origin_of(self.settings.url).partition("://")[2]
+
+    @property
     def title(self) -> str:
         return f"{self.name} ({origin_of(self.settings.url)})"
 
@@ -98,6 +116,12 @@ class Destination:
         """Return the body of a request, without secrets. A webhook gets one notification."""
         batch = [masked(each) for each in batch]
         return self.traits.payload(Delivery(batch, page_url, self.settings.url, now_ns))
+
+
+def saved_destination(kind: str, name: str, url: str) -> Destination:
+    """Validate `url` like that of a rules file, or raise `ValueError`."""
+    settings = _validated(KINDS[kind], _Settings(url=url))
+    return Destination(kind, name, settings, is_saved=True)
 
 
 def environment_of(labels: Mapping[str, str]) -> str:

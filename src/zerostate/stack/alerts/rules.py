@@ -29,6 +29,8 @@ DEFAULT_OFFSET_NS: Final = 15 * NS_PER_S
 
 Topic: TypeAlias = Literal["incidents", "errors"]
 
+_ALL_TOPICS: Final[tuple[Topic, ...]] = ("incidents", "errors")
+
 _Name = NewType("_Name", str)
 _Delay = NewType("_Delay", int)
 _Period = NewType("_Period", int)
@@ -74,9 +76,14 @@ class Group:
 class RulesFile:
     groups: tuple[Group, ...]
     destinations: tuple[Destination, ...] = ()
-    notify: tuple[Topic, ...] = ()
-    """What is reported without rules; empty if there is no destination."""
+    topics: tuple[Topic, ...] = _ALL_TOPICS
+    """The value of the ``notify`` setting."""
     warnings: tuple[str, ...] = ()
+
+    @property
+    def notify(self) -> tuple[Topic, ...]:
+        """What is reported without rules; empty if there is no destination."""
+        return self.topics if self.destinations else ()
 
     def rules(self) -> Iterator[tuple[Group, Rule]]:
         return ((group, rule) for group in self.groups for rule in group.rules)
@@ -131,8 +138,7 @@ def parse_rules(
         destinations, warnings = read_destinations(source, expander)
     if problems:
         raise ConfigError(*problems)
-    notify = file.notify if destinations else ()
-    return RulesFile(tuple(groups), tuple(destinations), notify, tuple(warnings))
+    return RulesFile(tuple(groups), tuple(destinations), file.notify, tuple(warnings))
 
 
 def _parse_name(text: str) -> str:
@@ -170,7 +176,7 @@ _PARSERS: Final[Mapping[object, Callable[[str], object]]] = {
 @dataclass(frozen=True, slots=True)
 class _FileSettings:
     groups: tuple[yaml.Node, ...] = ()
-    notify: tuple[Topic, ...] = ("incidents", "errors")
+    notify: tuple[Topic, ...] = _ALL_TOPICS
 
 
 _FILE_SETTINGS: Final[type[_FileSettings]] = make_dataclass(

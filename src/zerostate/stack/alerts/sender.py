@@ -41,6 +41,7 @@ class Sender:
     ) -> None:
         """Send the queue of `state_store`, routing all its updates through `write`."""
         self.channels: list[Channel] = []
+        self.discarded = 0
         self.is_silenced = is_silenced
         self._state_store, self._page_url = state_store, page_url
         self._write, self._firing, self._post = write, firing, post
@@ -56,11 +57,7 @@ class Sender:
 
     def configure(self, destinations: Iterable[Destination]) -> None:
         """Replace the destinations. Unchanged ones keep their state."""
-        self.channels = [
-            next((each for each in self.channels if each.destination == wanted), None)
-            or self._open(wanted)
-            for wanted in destinations
-        ]
+        self.channels = [self.channel_of(e) or self._open(e) for e in destinations]
 
     def wake(self) -> None:
         for channel in self.channels:
@@ -80,15 +77,41 @@ class Sender:
         await asyncio.gather(*(each.send() for each in await self._hand_over()))
         await self._remove_settled()
 
-    async def test(self) -> list[tuple[Destination, str]]:
-        """Send a test message, and return each destination with its error, if any."""
-        channels = self.channels
-        destinations = [each.destination for each in channels]
+    async def test(
+        self, destinations: Sequence[Destination] | None = None
+    ) -> list[tuple[Destination, str]]:
+        """Send a test message, by default to all; return each destination with its error."""
+        if destinations is None:
+            destinations = [each.destination for each in self.channels]
         problems = await send_tests(destinations, self._page_url, self._clock)
-        for channel, problem in zip(channels, problems, strict=True):
-            if not problem:
+        results = list(zip(destinations, problems, strict=True))
+        for destination, problem in results:
+            if not problem and (channel := self.channel_of(destination)):
                 channel.resume()
-        return list(zip(destinations, problems, strict=True))
+        return results
+
+    async def discard(self, destination: Destination, numbers: Iterable[int]) -> int:
+        """Drop the notifications that waited for a removed destination, and count them.
+
+        Unlike one that is missing from the rules file, it is not expected to return.
+        """
+        state, key = self._state_store, destination.id
+        if any(each.destination.id == key for each in self.channels):
+            return 0  # The rules file has the same destination.
+        await self._write(partial(state.forget, key))
+        dropped = [
+            n for n in numbers if self.get(n) and (n, key) not in state.deliveries
+        ]
+        self.discarded += len(dropped)
+        await self.settle(destination, dropped, "the destination was removed")
+        if not self.absences() and (unrouted := self.unrouted()):
+            # They would reach the next destination as old news.
+            await self._write(partial(state.acknowledge, *unrouted))
+        await self._remove_settled()
+        return len(dropped)
+
+    def channel_of(self, destination: Destination) -> Channel | None:
+        return next((e for e in self.channels if e.destination == destination), None)
 
     def recipients(self, notification: Notification) -> list[Destination]:
         destinations = [each.destination for each in self.channels]

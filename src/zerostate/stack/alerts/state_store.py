@@ -248,6 +248,13 @@ class AlertStateStore:
         self.roles = dict(roles)
         self.settle(inherited)
 
+    def forget(self, key: str) -> None:
+        """Stop retaining notifications for a destination. Raises like `acknowledge`."""
+        self.roles = {each: role for each, role in self.roles.items() if each != key}
+        self.absences = {each: a for each, a in self.absences.items() if each != key}
+        self._has_dirty_roles = True
+        self._write()
+
     def absent_from(self, present: Container[str], now_ns: int) -> dict[str, Absence]:
         """Return the recent destinations whose ids are not in `present`."""
         known = {key: Absence(role, now_ns) for key, role in self.roles.items()}

@@ -26,7 +26,10 @@ def background_warnings(alerting: Alerting | None) -> dict[str, str]:
         warnings["rules"] = (
             "the alerts file is invalid, so its previous version applies"
         )
-    if alerting.watched.rules.warnings:
+    saved_problem = alerting.watched.saved.problem if alerting.watched.saved else ""
+    if saved_problem:
+        warnings["saved_destinations"] = "the file of saved destinations is unreadable"
+    if set(alerting.watched.rules.warnings) - {saved_problem}:
         warnings["destinations"] = (
             "a destination of notifications, or its secret, is empty"
         )
@@ -81,6 +84,12 @@ def _notification_lines(alerting: Alerting, *, is_open: bool) -> Iterator[str]:
         f"{prefix}_overflow",
         "Notifications that were dropped because the queue was full.",
         [({}, alerting.state_store.overflow)],
+        is_open=is_open,
+    )
+    yield from counter(
+        f"{prefix}_discarded",
+        "Notifications that were dropped because their saved destination was removed.",
+        [({}, sender.discarded)],
         is_open=is_open,
     )
     yield from unsuffixed(

@@ -13,9 +13,12 @@ from starlette.types import ASGIApp
 from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.access.tokens import Tokens
 from zerostate.stack.alerts import Alerting, WatchedRules
+from zerostate.stack.alerts.saved_destinations import SavedDestinations
+from zerostate.stack.alerts.service import AlertingService
 from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.alerts.topics import News
 from zerostate.stack.api.jaeger.remote_sampling import remote_sampling
+from zerostate.stack.api.native.destinations import DestinationsApi
 from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
 from zerostate.stack.api.native.silences import SilencesApi
 from zerostate.stack.api.native.status import status_route
@@ -161,7 +164,13 @@ class Components:
         self._silences = Silences(
             triage, running.clock, lambda: self._analyses.data.presence.services
         )
-        self._alerting = self._create_alerting(rules) if rules else None
+        self._page_url = config.public_url.rstrip("/") or urls.ui
+        self._alerting = AlertingService(
+            rules or WatchedRules(None),
+            SavedDestinations(config.data_dir, is_read_only=config.read_only),
+            self._create_alerting,
+            self._page_url,
+        )
         self._prometheus = self._create_prometheus_api()
         self._deleter, self._deletion_routes = deletion_service(
             config,
@@ -169,7 +178,7 @@ class Components:
             self.write_path.tombstones,
             running=running,
             upkeep=self._upkeep,
-            alerting=self._alerting,
+            alerts=self._alerting,
             prometheus=self._prometheus,
             pipelines=self.write_path.pipelines,
             triage=triage,
@@ -205,8 +214,7 @@ class Components:
         """Save the state and close the databases. The store remains open."""
         await self._upkeep.save()
         await asyncio.to_thread(self._derived.close)
-        if self._alerting:
-            self._alerting.close()
+        self._alerting.close()
 
     def _connect_overload(self) -> Overload:
         overload = Overload(
@@ -220,7 +228,7 @@ class Components:
 
     def _create_alerting(self, rules: WatchedRules) -> Alerting:
         reader = with_logged_exceptions(self._store.reader, self._store.logs)
-        page_url = self._config.public_url.rstrip("/") or self._urls.ui
+        page_url = self._page_url
         incidents, errors = self._analyses.incidents, self._analyses.errors
         return Alerting(
             rules,
@@ -260,5 +268,6 @@ class Components:
             ),
             *self._prometheus.routes(),
             *self._deletion_routes,
+            *DestinationsApi(self._alerting).routes(),
             *SilencesApi(self._silences).routes(),
         ]

@@ -7,6 +7,7 @@ from functools import partial
 from starlette.routing import BaseRoute
 
 from zerostate.stack.alerts import Alerting
+from zerostate.stack.alerts.service import AlertingService
 from zerostate.stack.alerts.state_store import STATE_FILE_NAME
 from zerostate.stack.api.native.deletions import DeletionsApi
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
@@ -28,7 +29,7 @@ def deletion_service(  # one argument for each place
     *,
     running: RunningSpans,
     upkeep: Maintenance,
-    alerting: Alerting | None,
+    alerts: AlertingService,
     prometheus: PrometheusApi,
     pipelines: Pipelines,
     triage: TriageStore,
@@ -56,8 +57,8 @@ def deletion_service(  # one argument for each place
         await upkeep.erase_deleted()
 
     async def erase_alerts(_intent: Intent) -> None:
-        if alerting:
-            await alerting.erase_orphaned()
+        if alerts.alerting:
+            await alerts.alerting.erase_orphaned()
 
     async def erase_queues(intent: Intent) -> None:
         await asyncio.to_thread(
@@ -70,7 +71,7 @@ def deletion_service(  # one argument for each place
     def unsearched_files() -> list[str]:
         return [
             *store.eraser.unsearched_files(),
-            *unused_files(config, alerting),
+            *unused_files(config, alerts.alerting),
             *derived.unsearched_files(),
         ]
 

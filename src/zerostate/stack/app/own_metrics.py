@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from zerostate.stack.alerts import Alerting
+from zerostate.stack.alerts.service import AlertingService
 from zerostate.stack.api.prometheus.exposition import unsuffixed
 from zerostate.stack.api.prometheus.self_metrics import SelfMetrics, metric_store_lines
 from zerostate.stack.app.background_health import background_lines
@@ -16,14 +16,14 @@ def own_metric_lines(
     metrics: SelfMetrics,
     store: Store,
     evaluator: Evaluator,
-    alerting: Alerting | None,
+    alerts: AlertingService,
     *,
     is_open: bool,
 ) -> Iterator[str]:
     yield from metrics.lines(is_open=is_open)
     yield from metric_store_lines(store.metrics, is_open=is_open)
     yield from metric_lines(evaluator, is_open=is_open)
-    yield from background_lines(alerting, is_open=is_open)
+    yield from background_lines(alerts.alerting, is_open=is_open)
     yield from unsuffixed(
         "gauge",
         "zerostate_store_damaged_files",

@@ -106,7 +106,7 @@ class _Stack:
     async def run(self) -> None:
         asyncio.get_running_loop().set_default_executor(RetainingExecutor())
         config = self._config
-        rules = WatchedRules(config.alerts) if config.alerts else None
+        rules = WatchedRules(config.alerts)
         file = config.pipelines
         configuration = read_configuration(file) if file else DEFAULT_CONFIGURATION
         for warning in configuration.left_out:
@@ -132,7 +132,7 @@ class _Stack:
     async def _serve(
         self,
         store: Store,
-        rules: WatchedRules | None,
+        rules: WatchedRules,
         configuration: Configuration,
         listeners: Listeners,
     ) -> None:
@@ -204,6 +204,7 @@ class _Stack:
             tokens=tokens if listeners.page.port.protection == "token" else None,
             audit=self._audit,
             triage_users=self._config.triage_users,
+            notify_users=self._config.notify_users,
             is_open=self._config.open_all,
         )
         config = self._config

@@ -10,7 +10,7 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import BaseRoute
 from starlette.types import ASGIApp
 
-from zerostate.stack.alerts import Alerting
+from zerostate.stack.alerts.service import AlertingService
 from zerostate.stack.analyses import Analyses
 from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.native.logs import LogsApi
@@ -42,7 +42,7 @@ _EXPORT_HINT: Final = "Send spans to the OTLP port (4318 by default; see --otlp-
 def ui_app(
     store: Store,
     problem: Callable[[], str],
-    alerting: Alerting | None,
+    alerts: AlertingService | None,
     stack_routes: list[BaseRoute],
     running: RunningSpans | None = None,
     *,
@@ -52,6 +52,9 @@ def ui_app(
     running = RunningSpans() if running is None else running
     reader = with_logged_exceptions(store.reader, store.logs)
 
+    # A stack with a rules file has its alerting from the start.
+    with_rules = alerts.alerting if alerts and alerts.watched.path else None
+
     def warnings() -> dict[str, str]:
         return damage_warnings(damaged_files(store))
 
@@ -60,17 +63,17 @@ def ui_app(
             *stack_routes,
             health_route(
                 problem,
-                alerting.firing_count if alerting else None,
+                with_rules.firing_count if with_rules else None,
                 lambda: (
                     warnings()
                     | (overload.warnings() if overload else {})
-                    | background_warnings(alerting)
+                    | background_warnings(alerts.alerting if alerts else None)
                     | (health_warnings(analyses.evaluator) if analyses else {})
                 ),
                 lambda: health_fields(analyses.evaluator) if analyses else {},
             ),
             readiness_route(problem),
-            *AlertsApi(alerting, reader, lambda: store.counters.oldest_ns).routes(),
+            *AlertsApi(alerts, reader, lambda: store.counters.oldest_ns).routes(),
             *ErrorOriginApi(store.logs, live_reader(store.reader, running)).routes(),
             *MetricsApi(store.metrics).routes(),
             *LogsApi(store.logs, store.reader).routes(),

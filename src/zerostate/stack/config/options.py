@@ -58,6 +58,7 @@ class StackOptions:
     triage_user: Sequence[str] | None
     audit_log: Path | None
     memory_limit: str = ""
+    notify_user: Sequence[str] | None = None
 
     def to_config(
         self,
@@ -84,7 +85,6 @@ class StackOptions:
         elif self.open_all and not is_loopback(host):
             # A Compose override that sets the host inherits --open-all, but expects tokens.
             _log.warning("--open-all is ignored, because it requires --host auto")
-        triage_users = ",".join(self.triage_user or ()).split(",")
         return StackConfig(
             data_dir=data_dir,
             host=host,
@@ -108,7 +108,12 @@ class StackOptions:
             public_url=self.public_url.strip(),
             trusted_proxies=split_proxies(self.trusted_proxy or ()),
             user_header=self.user_header.strip(),
-            triage_users=tuple(filter(None, map(str.strip, triage_users))),
+            triage_users=_split_users(self.triage_user),
+            notify_users=_split_users(self.notify_user),
             audit_log=self.audit_log and self.audit_log.absolute(),
             chosen=chosen,
         )
+
+
+def _split_users(values: Sequence[str] | None) -> tuple[str, ...]:
+    return tuple(filter(None, map(str.strip, ",".join(values or ()).split(","))))

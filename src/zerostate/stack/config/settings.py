@@ -86,7 +86,7 @@ class StackConfig:
     """A database server that stores spans instead of `data_dir`, with its own limits."""
 
     alerts: Path | None = None
-    """The alerting rules file; None disables alerting."""
+    """The alerting rules file. Destinations that are saved in `data_dir` apply without it too."""
 
     pipelines: Path | None = None
     """An OpenTelemetry Collector configuration file; None stores spans unprocessed."""
@@ -124,6 +124,9 @@ class StackConfig:
     triage_users: tuple[str, ...] = ()
     """The values of `user_header` whose users may also triage; ``*`` stands for all."""
 
+    notify_users: tuple[str, ...] = ()
+    """Like `triage_users`, for testing, saving and removing destinations of notifications."""
+
     audit_log: Path | None = None
     """The directory of the audit log, outside `data_dir`; None disables it."""
 
@@ -160,6 +163,8 @@ class StackConfig:
         )
         if self.triage_users and not self.user_header:
             problems.append("triage_users: --triage-user requires --user-header")
+        if self.notify_users and not self.user_header:
+            problems.append("notify_users: --notify-user requires --user-header")
         if self.audit_log and _real(self.audit_log).is_relative_to(
             _real(self.data_dir)
         ):
@@ -211,7 +216,7 @@ class StackUrls:
     """Base URL of the web UI and query API, without the token."""
 
     token: str | None
-    """A temporary token with all permissions; None if no token is required."""
+    """A temporary token that may read, write and triage; None if no token is required."""
 
     oldest_ns: int = 0
     """The earliest start time of a span stored before startup; 0 if there is none."""

@@ -1,7 +1,8 @@
 """ASGI middleware for access control of the web UI and the query API."""
 
 import ipaddress
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from functools import partial
 from typing import Final
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
@@ -11,6 +12,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from zerostate._base.loopback import is_loopback
 from zerostate.stack.access.audit import AuditLog, attach
+from zerostate.stack.access.denials import attach_denials
 from zerostate.stack.access.ingest_auth import bearer_secret, expiry_message
 from zerostate.stack.access.tokens import (
     Permission,
@@ -38,6 +40,9 @@ DELETION_PREFIX: Final = "/api/zs/delete"
 TRIAGE_PREFIX: Final = "/api/zs/triage/"
 """Below this path, every method but GET and HEAD needs the triage permission."""
 
+DESTINATIONS_PREFIX: Final = "/api/zs/destinations"
+"""Likewise for the notify permission."""
+
 _AUDITED_PREFIXES: Final = ("/api/", "/tempo/api/")
 
 _PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-", "x-real-ip")
@@ -51,13 +56,22 @@ _FORBIDDEN_OPEN_HOST: Final = (
     "dots, such as the container's. For other names, remove --open-all and use a token.\n"
 )
 _FORBIDDEN_ORIGIN: Final = "Cross-origin requests are not allowed.\n"
-_FORBIDDEN_DELETION: Final = (
-    "Deleting through a proxy requires a token. Run the command on the stack's host, or "
-    "start the stack with --require-tokens and run `zerostate token add NAME --delete`.\n"
+_FORBIDDEN_TYPE: Final = "The header `Content-Type: application/json` is required.\n"
+_FOREIGN_SITES: Final = frozenset({"cross-site", "same-site"})
+
+_LOCAL_ACTIONS: Final = {
+    "delete": ("Deleting", "delete"),
+    "notify": ("Changing destinations", "change destinations"),
+}
+"""The permissions that only direct clients on loopback have without a token."""
+
+_FORBIDDEN_PROXY: Final = (
+    "{action} through a proxy requires a token. Run the command on the stack's host, or "
+    "start the stack with --require-tokens and run `zerostate token add NAME --{permission}`."
 )
-_FORBIDDEN_REMOTE_DELETION: Final = (
-    "Without tokens, only clients in the stack's container may delete. Run the command "
-    "there, for example with `docker exec`.\n"
+_FORBIDDEN_REMOTE: Final = (
+    "Without tokens, only clients in the stack's container may {verb}. Run the command "
+    "there, for example with `docker exec`."
 )
 _UNAUTHORIZED: Final = (
     "A token is required in the header `Authorization: Bearer TOKEN`; the CLI reads it "
@@ -77,7 +91,7 @@ class AccessGuard:
     parameter. It receives an ``HttpOnly``, ``SameSite=Strict`` session cookie, which
     does not reveal the token and is valid only as long as the token is. A user whom
     `BehindProxy` has identified needs no token, and may only read, unless `triage_users`
-    also allows triage.
+    or `notify_users` allows more.
 
     Lifespan events pass through. WebSockets are unused and rejected.
     """
@@ -93,6 +107,7 @@ class AccessGuard:
         audit: AuditLog | None = None,
         triage_users: Collection[str] = (),
         is_open: bool = False,
+        notify_users: Collection[str] = (),
     ) -> None:
         """Wrap `app`.
 
@@ -104,7 +119,9 @@ class AccessGuard:
             permission: The required permission, or None to derive it from the route.
             audit: Records sign-ins, failures and API requests.
             triage_users: The signed-in users who may triage; ``*`` stands for all.
-            is_open: Without tokens, also serve other hosts, but let only loopback delete.
+            is_open: Without tokens, also serve other hosts, but let only loopback delete
+                data and change destinations.
+            notify_users: Like `triage_users`, for the notify permission.
 
         Raises:
             ValueError: `host` is not a loopback address and no token is set, unless
@@ -120,7 +137,10 @@ class AccessGuard:
         self._tokens = tokens
         self._permission = permission
         self._audit = audit
-        self._triage_users = frozenset(triage_users)
+        self._users = {
+            "triage": frozenset(triage_users),
+            "notify": frozenset(notify_users),
+        }
         self._is_open = is_open
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -146,25 +166,36 @@ class AccessGuard:
         own_hosts = (host, *public_hosts(request.scope))
         if origin is not None and not any(_same_host(origin, own) for own in own_hosts):
             return PlainTextResponse(_FORBIDDEN_ORIGIN, 403)
+        if self._needed(request) == "notify" and (problem := _forgery_problem(request)):
+            return PlainTextResponse(problem, 403)
         if self._tokens is None:
-            return self._authorize_anonymous(request)
+            return self._authorize(request, partial(self._anonymous_denial, request))
         return await self._authenticate(self._tokens, request, host)
 
-    def _authorize_anonymous(self, request: Request) -> Response | None:
-        if self._needed(request) == "delete":
-            peer = request.client.host if request.client else ""
-            is_remote = self._is_open and not is_loopback(peer)
-            is_proxied = any(
-                name.startswith(_PROXY_HEADERS) for name in request.headers
-            )
-            if is_remote or is_proxied:
-                self._record_failure(request, "no delete permission")
-                message = (
-                    _FORBIDDEN_REMOTE_DELETION if is_remote else _FORBIDDEN_DELETION
-                )
-                return PlainTextResponse(message, 403)
-        self._admit(request, {})
+    def _authorize(
+        self, request: Request, explain: Callable[[Permission], str], **identity: str
+    ) -> Response | None:
+        """Admit a request, unless `explain` returns why its permission is denied."""
+        needed = self._needed(request)
+        if denial := explain(needed):
+            self._record_failure(request, f"no {needed} permission", **identity)
+            return PlainTextResponse(f"{denial}\n", 403)
+        attach_denials(request.scope, explain)
+        self._admit(request, identity)
         return None
+
+    def _anonymous_denial(self, request: Request, permission: Permission) -> str:
+        if permission not in _LOCAL_ACTIONS:
+            return ""
+        action, verb = _LOCAL_ACTIONS[permission]
+        peer = request.client.host if request.client else ""
+        is_local = is_loopback(peer) and is_loopback(host_name(request.headers["host"]))
+        if self._is_open and not is_local:
+            return _FORBIDDEN_REMOTE.format(verb=verb)
+        is_proxied = any(name.startswith(_PROXY_HEADERS) for name in request.headers)
+        if is_proxied or not is_local:
+            return _FORBIDDEN_PROXY.format(action=action, permission=permission)
+        return ""
 
     async def _authenticate(
         self, tokens: Tokens, request: Request, host: str
@@ -178,7 +209,8 @@ class AccessGuard:
             return self._authorize_user(request, user.name)
         session = request.cookies.get(cookie, "")
         if token := token or tokens.find_session(session):
-            return self._authorize_token(request, token)
+            explain = partial(_token_denial, token)
+            return self._authorize(request, explain, token=token.name)
         secret = await _submitted_secret(request)
         if secret and (token := tokens.find(secret)):
             needed = self._needed(request)
@@ -226,38 +258,25 @@ class AccessGuard:
             message = f"Single sign-on failed: {user.problem}. {message}"
         return PlainTextResponse(message, 401, headers={"WWW-Authenticate": "Bearer"})
 
-    def _authorize_token(self, request: Request, token: Token) -> Response | None:
-        needed = self._needed(request)
-        if needed in token.permissions:
-            self._admit(request, {"token": token.name})
-            return None
-        self._record_failure(request, f"no {needed} permission", token=token.name)
-        return PlainTextResponse(
-            f"Token {token.name} lacks the {needed} permission. To create a token that "
-            f"has it, run `zerostate token add NAME --{needed}`.\n",
-            403,
-        )
-
     def _authorize_user(self, request: Request, user: str) -> Response | None:
         # Unlike the stack's cookie, the proxy's may be sent with another site's
         # requests, and those for images and scripts have no Origin.
         headers = request.headers
-        is_foreign = headers.get("sec-fetch-site") in {"cross-site", "same-site"}
+        is_foreign = headers.get("sec-fetch-site") in _FOREIGN_SITES
         if is_foreign and headers.get("sec-fetch-dest") != "document":
             return PlainTextResponse(_FORBIDDEN_ORIGIN, 403)
         if self._audit:
             self._audit.sign_in(_actor(request, user=user))
-        needed = self._needed(request)
-        may_triage = not self._triage_users.isdisjoint((user, "*"))
-        if needed == "read" or (needed == "triage" and may_triage):
-            self._admit(request, {"user": user})
-            return None
-        self._record_failure(request, f"no {needed} permission", user=user)
-        remedy = " Or add the user to --triage-user." if needed == "triage" else ""
-        return PlainTextResponse(
-            f"The signed-in user lacks the {needed} permission. Use the CLI with a token "
-            f"from `zerostate token add NAME --{needed}`.{remedy}\n",
-            403,
+        return self._authorize(request, partial(self._user_denial, user), user=user)
+
+    def _user_denial(self, user: str, permission: Permission) -> str:
+        users = self._users.get(permission)
+        if permission == "read" or (users and not users.isdisjoint((user, "*"))):
+            return ""
+        remedy = "" if users is None else f" Or add the user to --{permission}-user."
+        return (
+            f"The signed-in user lacks the {permission} permission. Use the CLI with a "
+            f"token from `zerostate token add NAME --{permission}`.{remedy}"
         )
 
     def _needed(self, request: Request) -> Permission:
@@ -266,8 +285,11 @@ class AccessGuard:
             return self._permission
         if path.startswith(DELETION_PREFIX):
             return "delete"
-        if path.startswith(TRIAGE_PREFIX) and request.method not in {"GET", "HEAD"}:
-            return "triage"
+        if request.method not in {"GET", "HEAD"}:
+            if path.startswith(TRIAGE_PREFIX):
+                return "triage"
+            if path.startswith(DESTINATIONS_PREFIX):
+                return "notify"
         return "write" if path in WRITING_PATHS else "read"
 
     def _admit(self, request: Request, identity: dict[str, str]) -> None:
@@ -275,14 +297,35 @@ class AccessGuard:
         attach(request.scope, self._audit, actor)
         if self._audit is None:
             return
-        # Triage has entries of its own, without the text of the request.
-        is_query = self._permission is None and self._needed(request) != "triage"
+        # These changes have separate entries, without the text of the request.
+        is_change = self._needed(request) in {"triage", "notify"}
+        is_query = self._permission is None and not is_change
         if is_query and request.scope["path"].startswith(_AUDITED_PREFIXES):
             self._audit.query(actor, request.scope)
 
     def _record_failure(self, request: Request, reason: str, **identity: str) -> None:
         if self._audit:
             self._audit.failure(_actor(request, **identity), reason)
+
+
+def _token_denial(token: Token, permission: Permission) -> str:
+    if permission in token.permissions:
+        return ""
+    # In the web UI, a token without the read permission cannot sign in.
+    options = "--read --notify" if permission == "notify" else f"--{permission}"
+    return (
+        f"Token {token.name} lacks the {permission} permission. To create a token that "
+        f"has it, run `zerostate token add NAME {options}`."
+    )
+
+
+def _forgery_problem(request: Request) -> str:
+    """Return why another site's page may have sent a request, even without ``Origin``."""
+    if request.headers.get("sec-fetch-site") in _FOREIGN_SITES:
+        return _FORBIDDEN_ORIGIN
+    # Other origins cannot send this type without a preflight request, which is rejected.
+    media_type = request.headers.get("content-type", "").partition(";")[0]
+    return "" if media_type.strip().lower() == "application/json" else _FORBIDDEN_TYPE
 
 
 def _is_outside_public_dns(name: str) -> bool:

@@ -19,6 +19,11 @@ export interface Acknowledgement {
   timeUnixNano: string;
 }
 
+export interface AddedDestination {
+  destination: ListedDestination;
+  added: boolean;
+}
+
 export interface Affected {
   summary: string;
   users?: AffectedGroup;
@@ -265,6 +270,11 @@ export interface Deployment {
   commitsUrl?: string;
 }
 
+export interface DestinationList {
+  destinations: ListedDestination[];
+  denial: string | null;
+}
+
 export interface DestinationStatus extends WebhookStatus {
   name: string;
   environment: string;
@@ -393,6 +403,7 @@ export interface ErrorGroups {
   stepNano: string;
   analysedTraces: number;
   complete: boolean;
+  lagging?: boolean;
   preview: boolean;
 }
 
@@ -602,6 +613,8 @@ export interface Incident {
   reasons?: Reason[];
   affectedRequests: number;
   failedRequests: number;
+  /** what `failedRequests` and each operation's `failed` count: `failed`, `rejected`, or `failed or rejected` */
+  outcome?: string;
   /** `true` if the figures are extrapolated from sampled spans */
   estimated: boolean;
   affected?: Affected;
@@ -781,6 +794,18 @@ export interface Link {
 
 export interface Links {
   links: Link[];
+}
+
+export interface ListedDestination {
+  name: string;
+  kind: string;
+  host: string;
+  saved: boolean;
+  environment: string;
+  /** number of undelivered notifications */
+  waiting: number;
+  lastDelivery: string | null;
+  problem: string | null;
 }
 
 export interface ListedTask extends TaskSummary {
@@ -1243,6 +1268,11 @@ export interface Refusal {
   error: string | null;
 }
 
+export interface RemovedDestination {
+  name: string;
+  dropped: number;
+}
+
 export interface RequestConditions {
   served: string;
   marked: string;
@@ -1556,6 +1586,12 @@ export interface TasksVerdict {
   text: string;
   taskId: string | null;
   reasons: string[];
+}
+
+export interface TestedDestination {
+  kind: string;
+  host: string;
+  problem: string | null;
 }
 
 export interface TimeRange {

@@ -39,7 +39,7 @@ def requests(monkeypatch):
     """The bodies of the CLI's requests, all of which get a 401."""
     bodies = []
 
-    async def get(_self, _path, _params, _max_bytes, _timeout_s, content):
+    async def get(_self, _path, _params, _max_bytes, _timeout_s, content, **_options):
         bodies.append(content)
         return 401, b"<html>401 Authorization Required</html>"
 

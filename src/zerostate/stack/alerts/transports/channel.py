@@ -105,6 +105,7 @@ class Channel:
         problem: The last error of the last attempt, or empty if it succeeded.
         summary: While there is a `problem`, its text without the receiver's reason.
         counts: The notifications ``sent`` and ``dropped``, and the requests that ``failed``.
+        delivered_ns: When the destination last accepted a message or a test, or 0.
     """
 
     def __init__(
@@ -117,6 +118,7 @@ class Channel:
     ) -> None:
         self.destination: Final = destination
         self.problem = self.summary = ""
+        self.delivered_ns = 0
         self.counts: Final = Counter[str]()
         self._outbox, self._post = outbox, post
         self._page_url, self._clock = page_url, clock
@@ -138,6 +140,7 @@ class Channel:
 
     def resume(self) -> None:
         """Retry the refused messages too, because the destination has accepted a test."""
+        self.delivered_ns = self._clock.wall_ns()
         self._refusals = _Refusals(self._clock)
         self.wake()
 
@@ -274,6 +277,7 @@ class Channel:
             self._paused_until_ns = self._clock.monotonic_ns() + delay_ns
             return error
         self._successes += 1
+        self.delivered_ns = self._clock.wall_ns()
         self._refusals = _Refusals(self._clock)
         return None
 

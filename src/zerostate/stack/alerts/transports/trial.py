@@ -1,4 +1,4 @@
-"""The test message of ``zerostate alerts test``, which bypasses the queue and the silences."""
+"""The test message, which bypasses the queue and the silences."""
 
 import asyncio
 import secrets
@@ -12,9 +12,7 @@ from zerostate.stack.alerts.notifications import NAME_LABEL, TEST, Notification
 from zerostate.stack.alerts.transports.clients import Clients
 from zerostate.stack.alerts.transports.failures import DeliveryError
 
-_SUMMARY: Final = (
-    "Test notification. Somebody ran 'zerostate alerts test'; no action is needed."
-)
+_SUMMARY: Final = "Test notification from ZeroState; no action is needed."
 
 
 async def send_tests(

@@ -8,7 +8,9 @@ from http import HTTPStatus
 from typing import Final, final
 
 from zerostate.errors import ConfigError
+from zerostate.stack.alerts.addresses import FORBIDDEN_HOST, is_forbidden
 from zerostate.stack.alerts.destinations import Destination
+from zerostate.stack.alerts.transports.explanations import explain_error, explain_status
 from zerostate.stack.alerts.transports.failures import (
     DeliveryError,
     UnreachableError,
@@ -63,7 +65,11 @@ class Webhook:
                 self._client = await asyncio.to_thread(self._connect)
             client = self._client
             reply = await client.post(body, {"Content-Type": "application/json"})
-        except (RetryableError, ConfigError) as error:
+        except RetryableError as error:
+            if not self._destination.is_saved:
+                raise UnreachableError(str(error)) from error
+            raise self._unreachable(explain_error(error)) from None
+        except ConfigError as error:
             raise UnreachableError(str(error)) from error
         checks_body = self._destination.traits.checks_response_body
         if not reply.is_success or (checks_body and _denies_success(reply.body)):
@@ -75,19 +81,31 @@ class Webhook:
         is_client_error = status < HTTPStatus.INTERNAL_SERVER_ERROR
         kind = UnreachableError if status in _ABOUT_DESTINATION else DeliveryError
         remark = " without an acknowledgement" if reply.is_success else ""
+        if self._destination.is_saved:
+            reason = explain_status(status)
+        else:
+            reason = quotable(_reason(reply.body), self._destination)
         return kind(
             f"{origin} returned HTTP {status}{remark}",
             reply.retry_after_s or (_THROTTLED_S if is_throttled else 0),
-            reason=quotable(_reason(reply.body), self._destination),
+            reason=reason,
             is_permanent=is_client_error and status not in _TEMPORARY,
         )
+
+    def _unreachable(self, explanation: str) -> UnreachableError:
+        return UnreachableError(f"cannot reach {self._destination.host}: {explanation}")
+
+    def _check_peer(self, address: str) -> None:
+        # A name can resolve to another address each time, so the connection is checked.
+        if is_forbidden(address):
+            raise self._unreachable(FORBIDDEN_HOST)
 
     async def aclose(self) -> None:
         if self._client is not None:
             await self._client.aclose()
 
     def _connect(self) -> HttpClient:
-        settings = self._destination.settings
+        settings, is_saved = self._destination.settings, self._destination.is_saved
         try:
             return HttpClient(
                 self._destination.endpoint,
@@ -95,6 +113,8 @@ class Webhook:
                 tls=settings.tls,
                 proxy_url=settings.proxy_url,
                 timeout_s=TIMEOUT_S,
+                follows_redirects=not is_saved,
+                check_peer=self._check_peer if is_saved else None,
             )
         except (ValueError, ImportError) as error:
             # The text of the error may contain the proxy's password.

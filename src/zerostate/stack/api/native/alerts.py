@@ -11,6 +11,7 @@ from starlette.routing import BaseRoute, Route
 from zerostate._base.settings_file import MAX_SETTINGS_BYTES, decode_text
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ConfigError, InvalidQueryError, QueryError
+from zerostate.stack.access.denials import denial
 from zerostate.stack.alerts.alerting import Alerting, Evaluation
 from zerostate.stack.alerts.destinations import Destination
 from zerostate.stack.alerts.evaluation import Alerts
@@ -30,7 +31,9 @@ from zerostate.stack.alerts.notifications import (
 )
 from zerostate.stack.alerts.rules import Group, Rule, parse_rules
 from zerostate.stack.alerts.search_link import search_query
+from zerostate.stack.alerts.service import AlertingService
 from zerostate.stack.alerts.states import Alert, State
+from zerostate.stack.api.native.destinations import audit_destination
 from zerostate.stack.api.native.schemas import (
     AlertInstance,
     AlertStatus,
@@ -62,16 +65,21 @@ class AlertsApi:
 
     def __init__(
         self,
-        alerting: Alerting | None,
+        alerting: Alerting | AlertingService | None,
         reader: Reader,
         oldest_ns: Callable[[], int],
         clock: Clock | None = None,
     ) -> None:
         """`alerting` is None without rules; `oldest_ns` returns the earliest stored start time."""
-        self._alerting = alerting
+        self._source = alerting
         self._reader = adapt_reader(reader)
         self._oldest_ns = oldest_ns
         self._clock = clock or SystemClock()
+
+    @property
+    def _alerting(self) -> Alerting | None:
+        source = self._source
+        return source.alerting if isinstance(source, AlertingService) else source
 
     def routes(self) -> list[BaseRoute]:
         return [
@@ -84,14 +92,23 @@ class AlertsApi:
             ),
         ]
 
-    async def _test(self, _request: Request) -> Response:
+    async def _test(self, request: Request) -> Response:
         if self._alerting is None:
             return json_response(trial_json([], []))
         watched = self._alerting.watched
         warnings = list(watched.rules.warnings)
         if watched.problem:
             warnings.append(f"the previous file was tested: {watched.problem}")
-        return json_response(trial_json(await self._alerting.sender.test(), warnings))
+        sender = self._alerting.sender
+        destinations = [each.destination for each in sender.channels]
+        saved = [each for each in destinations if each.is_saved]
+        if saved and (reason := denial(request.scope, "notify")):
+            warnings.append(f"the saved destinations were not tested. {reason}")
+            destinations = [each for each in destinations if not each.is_saved]
+        else:
+            for each in saved:
+                audit_destination(request, "test", each)
+        return json_response(trial_json(await sender.test(destinations), warnings))
 
     async def _list(self, _request: Request) -> Response:
         if self._alerting is None:
@@ -100,7 +117,7 @@ class AlertsApi:
             )
         watched, sender = self._alerting.watched, self._alerting.sender
         status: AlertStatus = {
-            "file": str(watched.path),
+            "file": str(watched.path) if watched.path else None,
             "problem": watched.problem or None,
             "webhook": {
                 "waiting": self._alerting.sender.waiting_count(),

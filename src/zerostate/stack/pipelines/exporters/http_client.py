@@ -3,10 +3,11 @@
 import asyncio
 import logging
 import ssl
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
+from functools import partial
 from importlib.metadata import version
-from typing import TYPE_CHECKING, Final, NamedTuple, final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, final
 from urllib.parse import SplitResult, urlsplit
 
 from zerostate._base.loopback import is_loopback
@@ -50,8 +51,14 @@ class HttpClient:
         tls: ClientTlsSettings,
         proxy_url: str,
         timeout_s: float,
+        follows_redirects: bool = True,
+        check_peer: Callable[[str], None] | None = None,
     ) -> None:
         """Load the certificates, which blocks. A timeout of 0 is none.
+
+        Without `follows_redirects`, a redirect is returned like any other response.
+        `check_peer` receives the IP address of each direct connection before anything is
+        sent; `post` passes on what it raises.
 
         Raises:
             ConfigError: A certificate or a key is unreadable or invalid.
@@ -62,16 +69,21 @@ class HttpClient:
         self.origin: Final = origin_of(url)
         self._url, self._timeout_s = url, timeout_s
         name = tls.server_name_override
-        self._extensions = {"sni_hostname": name} if name else {}
+        self._follows_redirects = follows_redirects
+        self._extensions: dict[str, object] = {"sni_hostname": name} if name else {}
+        proxy = proxy_url or _default_proxy(parts)
+        if check_peer and not proxy:
+            self._extensions["trace"] = partial(_check_connection, check_peer)
         self._client = httpx.AsyncClient(
             headers={"User-Agent": f"zerostate/{version('zerostate')}", **headers},
             timeout=None,  # noqa: S113  # `post` applies an overall timeout
             verify=_trust(tls) if parts.scheme == "https" else False,
-            proxy=proxy_url or _default_proxy(parts),
+            proxy=proxy,
             # httpx ignores the IPv4 networks in NO_PROXY, and fails on IPv6 networks.
             trust_env=False,
         )
-        self._errors = httpx.HTTPError, httpx.InvalidURL
+        # The last is raised for invalid Punycode.
+        self._errors = httpx.HTTPError, httpx.InvalidURL, UnicodeError
 
     async def post(self, content: bytes, headers: Mapping[str, str]) -> Reply:
         """Return the response, after any redirects that keep the method and the origin.
@@ -92,7 +104,7 @@ class HttpClient:
             raise RetryableError(f"cannot reach {self.origin}: {cause}") from error
         finally:
             _IS_POSTING.reset(token)
-        if redirect := response.next_request:
+        if self._follows_redirects and (redirect := response.next_request):
             # The data stays queued, so that it is sent once the endpoint is corrected.
             raise RetryableError(
                 f"{self.origin} responded with {response.status_code}, a redirect to "
@@ -125,12 +137,25 @@ class HttpClient:
                     if len(body) > _MAX_RESPONSE_BYTES:
                         break
             # A GET would lose the data, and another origin would see the credentials.
-            target = response.next_request
+            target = response.next_request if self._follows_redirects else None
             if not target or target.method != "POST" or hops == _MAX_HOPS:
                 return response, body
             if origin_of(target.url) != origin_of(response.url):
                 return response, body
             url = response.url.copy_with(raw_path=target.url.raw_path)
+
+
+async def _check_connection(
+    check_peer: Callable[[str], None], event: str, details: Mapping[str, Any]
+) -> None:
+    """Handle an event of httpcore's ``trace`` extension."""
+    if event == "connection.connect_tcp.complete":
+        stream = details["return_value"]
+        try:
+            check_peer(stream.get_extra_info("server_addr")[0])
+        except Exception:
+            await stream.aclose()
+            raise
 
 
 def origin_of(address: "httpx.URL | str") -> str:

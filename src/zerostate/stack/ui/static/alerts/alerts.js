@@ -1,15 +1,16 @@
 // @ts-check
-// Alerts view: rules with their current values and active alerts.
+// Alerts view: rules with their current values and active alerts, destinations and silences.
 
-/** @import { AlertInstance, AlertStatus, DestinationStatus, RuleStatus } from "../../responses.js" */
+/** @import { AlertInstance, AlertStatus, RuleStatus } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { getJson } from "../base/api.js";
-import { copyButton, h, notice, untrustedText } from "../base/dom.js";
+import { copyButton, h, untrustedText } from "../base/dom.js";
 import { dateTime, plural } from "../base/format.js";
 import { contentUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { PREFIX } from "../base/prefix.js";
 import { buildUrl, rangeParams, readRange } from "../base/timerange.js";
+import { destinationsCard, warning } from "./destinations.js";
 import { history, labelChips } from "./history.js";
 import {
   EXAMPLE,
@@ -30,7 +31,8 @@ export function show(page) {
   const load = () => getJson("/api/zs/alerts", page.signal);
   const states = (/** @type {AlertStatus} */ { rules, notifications, warnings }) =>
     JSON.stringify([
-      notifications,
+      notifications?.topics,
+      notifications?.problem,
       warnings,
       rules.map(({ id, value, alerts }) => [
         id,
@@ -51,18 +53,20 @@ export function show(page) {
   /** @param {AlertStatus} status */
   const redraw = (status) => {
     shown = states(status);
+    silences.element.hidden = status.file === null && !status.notifications;
     return draw(page, status, historyOf);
   };
   const reload = async () => {
-    const [status] = await Promise.all([load(), silences.refresh()]);
+    const [status] = await Promise.all([load(), silences.refresh(), destinations.refresh()]);
     return contentUpdate(content, states(status) !== shown, () => redraw(status));
   };
-  const silences = silencesCard(page, async () => (await reload())(true));
+  const onChange = async () => (await reload())(true);
+  const silences = silencesCard(page, onChange);
+  const destinations = destinationsCard(page, onChange);
   const content = asyncSection(page, load(), (status) => {
-    if (status.file !== null) {
-      head.append(liveControl(page, reload));
-      content.after(silences.element);
-    }
+    head.append(liveControl(page, reload));
+    content.after(destinations.element, silences.element);
+    if (status.file === null) silences.element.after(rulesExample());
     return redraw(status);
   });
   page.view.replaceChildren(head, content);
@@ -74,52 +78,29 @@ export function show(page) {
  * @param {(rule: RuleStatus) => HTMLElement} historyOf
  */
 function draw(page, { file, problem, rules, notifications, warnings = [] }, historyOf) {
-  if (file === null) return [linkedAlert(page), emptyState()].filter((node) => node !== null);
   const chosen = page.url.searchParams.get("rule");
   const nowMs = Date.now();
+  const topics = notifications?.topics ?? [];
   return [
-    h(
-      "p",
-      { class: "hint" },
-      `${plural(rules.length, "rule")} in `,
-      h("code", {}, untrustedText(file)),
-      notifications ? "." : ". No destination configured; notifications go to the server log only.",
-      notifications?.topics.length
-        ? ` New ${notifications.topics.join(" and ")} are reported without rules.`
-        : "",
-    ),
+    (file !== null || notifications) &&
+      h(
+        "p",
+        { class: "hint" },
+        ...(file === null
+          ? []
+          : [`${plural(rules.length, "rule")} in `, h("code", {}, untrustedText(file)), ". "]),
+        !notifications && "Without a destination, alerts go to the server log only.",
+        topics.length > 0 && `New ${topics.join(" and ")} are reported without rules.`,
+      ),
     problem && warning("Invalid rule file; the previous rules remain active.", problem),
     ...warnings.map((text) => warning("Some notifications are not sent:", text)),
     linkedAlert(page),
-    notifications?.destinations &&
-      h(
-        "ul",
-        { class: "card entries", "aria-label": "Destinations" },
-        ...notifications.destinations.map(destinationItem),
-      ),
     notifications?.problem &&
       warning("The check for incidents or errors failed.", notifications.problem),
     ...sortByUrgency(rules).map((rule) =>
       ruleCard(rule, rule.id === chosen ? historyOf(rule) : null, nowMs),
     ),
   ].filter((node) => node instanceof Node);
-}
-
-/** @param {DestinationStatus} destination */
-function destinationItem({ name, environment, waiting, problem }) {
-  return h(
-    "li",
-    { "data-testid": "destination" },
-    h(
-      "p",
-      {},
-      h("span", {}, "Notifications go to ", untrustedText(name)),
-      environment && h("span", {}, "only for ", untrustedText(environment)),
-      !problem && waiting > 0 && h("span", {}, `${waiting} waiting`),
-    ),
-    problem &&
-      warning(`Delivery failed; ${plural(waiting, "notification")} queued for retry.`, problem),
-  );
 }
 
 /**
@@ -143,20 +124,6 @@ function linkedAlert({ url: { searchParams } }) {
     { class: "card", "data-testid": "linked-alert" },
     `The notification was about the spans from ${start} to ${end}. `,
     traces,
-  );
-}
-
-/**
- * @param {string} summary
- * @param {string} detail
- */
-function warning(summary, detail) {
-  return h(
-    "div",
-    { class: "alert-warning", role: "alert" },
-    h("strong", {}, summary),
-    " ",
-    untrustedText(detail),
   );
 }
 
@@ -289,15 +256,16 @@ export function firingAlerts(rules) {
     : items;
 }
 
-function emptyState() {
+function rulesExample() {
   const check = `zerostate alerts check alerts.yaml --since 24h --url ${location.origin}${PREFIX}`;
-  return notice(
-    "empty",
-    "No alert rules configured",
+  return h(
+    "details",
+    { class: "card rule rules-help", "data-testid": "rules-example" },
+    h("summary", {}, "Add your own conditions with rules"),
     h(
       "p",
       {},
-      "No destination is configured either, so no notifications are sent. With only a destination, the stack reports incidents and new errors. Rules add your own conditions. Save this example as ",
+      "Incidents and new errors need no rules. For other conditions, or for email, Telegram and Alertmanager, save this example as ",
       h("code", {}, "alerts.yaml"),
       ":",
     ),

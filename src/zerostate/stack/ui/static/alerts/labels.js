@@ -123,11 +123,8 @@ export function parseMatchers(text) {
 }
 
 /** Example rule file. Lines are short so that they do not wrap in the UI. */
-export const EXAMPLE = `# Set a destination to be notified, also of incidents and new errors.
-# slack: https://hooks.slack.com/services/...
-# Also: discord, telegram, teams, ntfy and email.
+export const EXAMPLE = `# Optional: alertmanager, webhook, telegram or email.
 # alertmanager: http://127.0.0.1:9093
-# webhook: http://127.0.0.1:9000/alerts
 groups:
   - name: services
     rules:

@@ -97,10 +97,11 @@ export function getJson(path, signal, onHeaders) {
 /**
  * @param {string} path
  * @param {AbortSignal} signal
+ * @param {object} [body]
  * @returns {Promise<any>}
  */
-export function postJson(path, signal) {
-  return requestJson("POST", path, signal);
+export function postJson(path, signal, body) {
+  return requestJson("POST", path, signal, undefined, body);
 }
 
 /**
@@ -108,9 +109,10 @@ export function postJson(path, signal) {
  * @param {string} path
  * @param {AbortSignal} signal
  * @param {(headers: Headers) => void} [onHeaders]
+ * @param {object} [body]
  * @returns {Promise<any>}
  */
-async function requestJson(method, path, signal, onHeaders) {
+async function requestJson(method, path, signal, onHeaders, body) {
   const maxAgeS = maxAges.get(signal);
   if (maxAgeS && SHARED_ROUTE.test(path)) path += `&maxAge=${maxAgeS}s`;
   const timeout = AbortSignal.timeout(TIMEOUT_MS);
@@ -120,6 +122,7 @@ async function requestJson(method, path, signal, onHeaders) {
     response = await fetch(withPrefix(path), {
       method,
       signal: AbortSignal.any([signal, timeout]),
+      ...(body && { body: JSON.stringify(body), headers: { "Content-Type": "application/json" } }),
     });
     text = await response.text();
   } catch (error) {

@@ -102,6 +102,15 @@ export function displayName(text) {
 }
 
 /**
+ * Render a message whose commands are in backticks.
+ *
+ * @param {string} text
+ */
+export function codeSpans(text) {
+  return text.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part));
+}
+
+/**
  * Create a button that copies `text`. Place it directly after the element that shows the text.
  *
  * @param {string | (() => string)} text
