@@ -1,15 +1,10 @@
-"""Browser tests of the Overview and onboarding."""
-
-import shlex
-import subprocess
-from pathlib import Path
+"""Browser tests of the Overview."""
 
 import pytest
 from playwright.sync_api import Page, expect
 
 from kit.page.access import accessible
 from kit.page.spans import MARKUP_NAME, TASK_ID
-from kit.processes.stack import StackProcess
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
@@ -42,20 +37,3 @@ def test_overview_fits_phone_viewport(phone: Page, ui: str) -> None:
         "table => table.offsetWidth <= table.parentElement.clientWidth"
     )
     accessible(phone)
-
-
-def test_onboarding_snippet_sends_first_trace(page: Page, tmp_path: Path) -> None:
-    with StackProcess(tmp_path) as stack:
-        page.goto(stack.ready["ui"])
-        command = page.locator("pre").filter(has_text="curl")
-        expect(command).to_contain_text(stack.ready["otlp_http"])
-        accessible(page)
-        subprocess.run(
-            shlex.split(command.inner_text().replace("\\\n", "")),
-            check=True,
-            capture_output=True,
-            timeout=30,
-        )
-        expect(page.get_by_role("link", name="hello").first).to_be_visible()
-        # Leave the page first, or it logs failed requests once the stack stops.
-        page.goto("about:blank")

@@ -6,10 +6,10 @@ import test from "node:test";
 import { rate } from "./static/base/format.js";
 import { tracesWith } from "./static/base/queries.js";
 import {
-  commands,
   doctorCommand,
   externalGrpcEndpoint,
   externalUrl,
+  firstSteps,
 } from "./static/home/commands.js";
 import {
   byUrgency,
@@ -286,31 +286,60 @@ test("tracesWith encodes the conditions and time range", () => {
   });
 });
 
-test("externalUrl uses the browser's hostname and the curl snippet is valid OTLP", () => {
+test("externalUrl uses the browser's hostname", () => {
   assert.equal(externalUrl("http://127.0.0.1:4318", "localhost"), "http://127.0.0.1:4318");
   assert.equal(
     externalUrl("http://127.0.0.1:4318", "traces.example"),
     "http://traces.example:4318",
   );
-  const [{ text }] = commands("http://127.0.0.1:4318", 5);
-  const body = JSON.parse(text.slice(text.indexOf("'{") + 1, -1));
-  assert.match(body.resourceSpans[0].scopeSpans[0].spans[0].traceId, /^[0-9a-f]{32}$/);
 });
 
-test("commands include a token placeholder only when one is required", () => {
-  for (const { text, hint } of commands("https://a:1", 5, true)) {
-    assert.match(text, /Authorization[:=] ?Bearer|"authorization": "Bearer/);
-    assert.match(hint, /zerostate token add NAME --write/);
+function listeners(otlpHttp, protection = "none") {
+  const number = Number(new URL(otlpHttp).port);
+  const ports = [{ number, protection, encrypted: otlpHttp.startsWith("https") }];
+  return { otlpHttp, otlpGrpc: "127.0.0.1:4317", ports };
+}
+
+const texts = ({ steps }) => steps.map(({ text }) => text);
+
+test("firstSteps omits the options only if both ports are the defaults", () => {
+  assert.deepEqual(
+    texts(firstSteps(listeners("http://127.0.0.1:4318"), "http://localhost:16686")),
+    [
+      "zerostate trace import --example",
+      "zerostate run script.py",
+      "export OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:4318\nexport OTEL_SERVICE_NAME=my-service",
+    ],
+  );
+  const [load] = texts(firstSteps(listeners("http://127.0.0.1:5"), "http://127.0.0.1:16686"));
+  assert.equal(load, "zerostate trace import --example --url http://127.0.0.1:16686");
+});
+
+test("firstSteps explains each placeholder that the receiver requires", () => {
+  for (const [protection, placeholder] of [
+    ["token", "TOKEN"],
+    ["basicauth", "CREDENTIALS"],
+    ["certificate", "KEY_FILE"],
+    ["none", "CA_FILE"],
+  ]) {
+    const result = firstSteps(listeners("https://127.0.0.1:5", protection), "https://a:1");
+    for (const text of texts(result)) assert.match(text, /https:\/\/a:5/);
+    for (const text of [...texts(result), result.notes.join()])
+      assert.ok(text.includes(placeholder), text);
   }
-  for (const { text } of commands("http://a:1", 5)) assert.doesNotMatch(text, /TOKEN/);
 });
 
-test("commands use the syntax of PowerShell on Windows", () => {
-  const text = commands("http://a:1", 5, true, true)
-    .map((each) => each.text)
-    .join("\n");
-  assert.match(text, /^Invoke-RestMethod -Headers @\{Authorization='Bearer TOKEN'\} /);
-  assert.match(text, /^\$env:OTEL_EXPORTER_OTLP_ENDPOINT = "http:\/\/a:1"$/m);
+test("firstSteps offers only the variables without an OTLP/HTTP receiver", () => {
+  const about = { otlpHttp: "", otlpGrpc: "127.0.0.1:7", ports: [] };
+  const [text, ...others] = texts(firstSteps(about, "http://a:1"));
+  assert.match(text, /ENDPOINT=http:\/\/a:7\n[^]*PROTOCOL=grpc$/);
+  assert.deepEqual(others, []);
+});
+
+test("firstSteps uses the syntax of PowerShell on Windows", () => {
+  const { steps } = firstSteps(listeners("http://127.0.0.1:5", "token"), "http://a:1", true);
+  const text = texts({ steps: [...steps, ...steps[2].examples] }).join("\n");
+  assert.match(text, /^\$env:OTEL_EXPORTER_OTLP_ENDPOINT = "http:\/\/a:5"$/m);
   assert.doesNotMatch(text, /^export |&&|<<|\\$/m);
 });
 

@@ -1,6 +1,7 @@
 // @ts-check
-// Onboarding snippets that send a trace to this stack. Pure.
+// Commands that send a first trace to this stack. Pure.
 
+/** @import { About } from "../../responses.js" */
 import { PREFIX } from "../base/prefix.js";
 
 /**
@@ -30,6 +31,8 @@ export function externalGrpcEndpoint(address, hostname) {
 
 /** The CLI's default stack URL. */
 const DEFAULT_UI_URL = "http://127.0.0.1:16686";
+
+const DEFAULT_OTLP_URL = "http://127.0.0.1:4318";
 
 /**
  * @param {string} origin The origin of the web UI.
@@ -66,106 +69,147 @@ func main() {
 }`;
 
 /**
- * @param {string} address The receiver URL, without a path.
- * @param {number} nowMs Start time of the example span.
- * @param {boolean} [needsToken]
- * @param {boolean} [isWindows] Whether to write for PowerShell instead of a POSIX shell.
- * @returns {{title: string, text: string, hint: string}[]}
+ * @typedef {{title: string, text: string, hint: string}} Snippet
+ * @typedef {Snippet & {examples?: Snippet[]}} Step
+ * @typedef {[name: string, value: string]} Variable
+ * @typedef {Pick<About, "otlpHttp" | "otlpGrpc" | "ports">} Listeners
  */
-export function commands(address, nowMs, needsToken = false, isWindows = false) {
-  const startNs = `${nowMs}000000`;
-  const span = {
-    traceId: hex(16),
-    spanId: hex(8),
-    name: "hello",
-    kind: 1,
-    startTimeUnixNano: startNs,
-    endTimeUnixNano: `${nowMs + 120}000000`,
-  };
-  const resource = { attributes: [{ key: "service.name", value: { stringValue: "shell" } }] };
-  const body = JSON.stringify({ resourceSpans: [{ resource, scopeSpans: [{ spans: [span] }] }] });
-  const tokenHint = needsToken
-    ? "Create TOKEN by running `zerostate token add NAME --write` on the server. "
-    : "";
-  const header = isWindows
-    ? " -Headers @{Authorization='Bearer TOKEN'}"
-    : " -H 'Authorization: Bearer TOKEN'";
-  const authHeader = needsToken ? header : "";
-  const variables = [
+
+/**
+ * Return the ways to send a first trace, and what their placeholders stand for.
+ *
+ * @param {Listeners} about
+ * @param {string} origin The origin of the web UI.
+ * @param {boolean} [isWindows] Whether to write for PowerShell instead of a POSIX shell.
+ * @returns {{notes: string[], steps: Step[]}}
+ */
+export function firstSteps({ otlpHttp, otlpGrpc, ports }, origin, isWindows = false) {
+  const { hostname } = new URL(origin);
+  const grpc = otlpGrpc && withScheme(externalGrpcEndpoint(otlpGrpc, hostname));
+  const endpoint = otlpHttp ? externalUrl(otlpHttp, hostname) : grpc;
+  const number = Number((otlpHttp || otlpGrpc).split(":").at(-1));
+  const { variables, notes } = credentials(ports.find((port) => port.number === number));
+  /** @type {(more: Variable[], ...commands: string[]) => string} */
+  const script = (more, ...commands) =>
+    [...more, ...variables]
+      .map(([name, value]) =>
+        isWindows ? `$env:${name} = "${value}"` : `export ${name}=${quoted(value)}`,
+      )
+      .concat(commands)
+      .join("\n");
+  /** @type {Variable[]} */
+  const required = [
+    ["OTEL_EXPORTER_OTLP_ENDPOINT", endpoint],
     ["OTEL_SERVICE_NAME", "my-service"],
-    ["OTEL_EXPORTER_OTLP_ENDPOINT", address],
-    ["OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf"],
-    ...(needsToken ? [["OTEL_EXPORTER_OTLP_HEADERS", "Authorization=Bearer%20TOKEN"]] : []),
-  ].map(([name, value]) => (isWindows ? `$env:${name} = "${value}"` : `export ${name}=${value}`));
+  ];
+  const start = "Then start your application with its OpenTelemetry SDK or agent.";
+  if (!otlpHttp) {
+    const text = script([...required, ["OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"]]);
+    return { notes, steps: [{ title: "Send OTLP over gRPC", text, hint: start }] };
+  }
+  const isDefault =
+    origin.replace("localhost", "127.0.0.1") + PREFIX === DEFAULT_UI_URL &&
+    endpoint === DEFAULT_OTLP_URL;
+  // Looking up the receiver would need a read token too.
+  const canLookUp = ports.every((port) => port.protection === "none" && !port.encrypted);
+  const options = [
+    isDefault ? "" : ` --url ${quoted(origin + PREFIX)}`,
+    isDefault || canLookUp ? "" : ` --endpoint ${quoted(endpoint)}`,
+  ].join("");
+  const steps = [
+    {
+      title: "Load the example",
+      text: script([], `zerostate trace import --example${options}`),
+      hint: "A recording of a small shop, with a slow release and other faults to explore.",
+    },
+    {
+      title: "Run a Python program",
+      text: script([], `zerostate run${options} script.py`),
+      hint: "Replace `script.py` with your script or command, such as `flask run`. It needs no changes.",
+    },
+    {
+      title: "Set two variables in another language",
+      text: script(required),
+      hint: start + (grpc && ` If that exports over gRPC, use \`${grpc}\` as the endpoint.`),
+      examples: languageExamples((...commands) => script(required, ...commands), isWindows),
+    },
+  ];
+  return { notes, steps };
+}
+
+/** @param {string} endpoint Without a scheme, some gRPC exporters would use TLS. */
+function withScheme(endpoint) {
+  return endpoint.includes("://") ? endpoint : `http://${endpoint}`;
+}
+
+/** @param {string} word The brackets of an IPv6 address are a pattern in some shells. */
+function quoted(word) {
+  return word.includes("[") ? `"${word}"` : word;
+}
+
+/**
+ * Return the variables that a receiver requires, and the explanations of their placeholders.
+ *
+ * @param {About["ports"][number] | undefined} port
+ */
+function credentials(port) {
+  /** @type {Variable[]} */
+  const variables = [];
+  const notes = [];
+  if (port?.protection === "token" || port?.protection === "bearertokenauth") {
+    variables.push(["OTEL_EXPORTER_OTLP_HEADERS", "Authorization=Bearer%20TOKEN"]);
+    notes.push(
+      port.protection === "token"
+        ? "Replace `TOKEN` with the output of `zerostate token add NAME --write`, run on the stack's host with its `--data` option."
+        : "Replace `TOKEN` with a token of the receiver's `bearertokenauth` extension.",
+    );
+  } else if (port?.protection === "basicauth") {
+    variables.push(["OTEL_EXPORTER_OTLP_HEADERS", "Authorization=Basic%20CREDENTIALS"]);
+    notes.push("Replace `CREDENTIALS` with `USER:PASSWORD` in Base64.");
+  } else if (port?.protection === "certificate") {
+    variables.push(
+      ["OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE", "CERT_FILE"],
+      ["OTEL_EXPORTER_OTLP_CLIENT_KEY", "KEY_FILE"],
+    );
+    notes.push("Replace `CERT_FILE` and `KEY_FILE` with the paths of your client certificate.");
+  }
+  if (port?.encrypted) {
+    variables.push(["OTEL_EXPORTER_OTLP_CERTIFICATE", "CA_FILE"]);
+    notes.push(
+      "Replace `CA_FILE` with the path of the CA certificate that signed the stack's. Omit that line if your system trusts it.",
+    );
+  }
+  return { variables, notes };
+}
+
+/**
+ * @param {(...commands: string[]) => string} withVariables
+ * @param {boolean} isWindows
+ * @returns {Snippet[]}
+ */
+function languageExamples(withVariables, isWindows) {
   const goProject = isWindows
     ? ["mkdir hello; cd hello; go mod init hello", "Set-Content main.go @'", GO_PROGRAM, "'@"]
     : ["mkdir hello && cd hello && go mod init hello", "cat > main.go <<'EOF'", GO_PROGRAM, "EOF"];
   return [
     {
-      title: isWindows ? "PowerShell" : "curl",
-      text: isWindows
-        ? `Invoke-RestMethod${authHeader} -Method Post -ContentType application/json ${address}/v1/traces \`\n  -Body '${body}'`
-        : `curl${authHeader} -H 'Content-Type: application/json' ${address}/v1/traces \\\n  -d '${body}'`,
-      hint: tokenHint,
-    },
-    {
-      title: "OpenTelemetry SDK (any language)",
-      text: variables.join("\n"),
-      hint:
-        tokenHint + "Then start your application. Spans are exported within 5 seconds of ending.",
-    },
-    {
-      title: "Python",
-      text: [
-        "from zerostate import TelemetryConfig, init_tracer",
-        "",
-        ...(needsToken
-          ? [
-              "config = TelemetryConfig(",
-              '    service_name="my-service",',
-              `    otlp_endpoint="${address}",`,
-              '    headers={"authorization": "Bearer TOKEN"},',
-              ")",
-            ]
-          : [`config = TelemetryConfig(service_name="my-service", otlp_endpoint="${address}")`]),
-        "with init_tracer(config) as telemetry:",
-        '    with telemetry.get_tracer("my-service").start_as_current_span("hello"):',
-        '        print("Hello, trace!")',
-      ].join("\n"),
-      hint: tokenHint,
-    },
-    {
       title: "Node.js",
-      text: [
+      text: withVariables(
         "npm install @opentelemetry/api @opentelemetry/auto-instrumentations-node",
-        ...variables,
         "node --require @opentelemetry/auto-instrumentations-node/register app.js",
-      ].join("\n"),
-      hint: tokenHint,
+      ),
+      hint: "",
     },
     {
       title: "Java",
-      text: [
+      text: withVariables(
         // PowerShell splits an unquoted option at a dot.
         `mvn -q dependency:copy "-DoutputDirectory=." "-Dmdep.stripVersion" ${isWindows ? "`" : "\\"}`,
         '  "-Dartifact=io.opentelemetry.javaagent:opentelemetry-javaagent:RELEASE"',
-        ...variables,
         'java "-javaagent:opentelemetry-javaagent.jar" -jar app.jar',
-      ].join("\n"),
-      hint:
-        tokenHint +
-        "Without Maven, download the agent from the releases of opentelemetry-java-instrumentation.",
+      ),
+      hint: "Without Maven, download the agent from the releases of opentelemetry-java-instrumentation.",
     },
-    {
-      title: "Go",
-      text: [...goProject, "go mod tidy", ...variables, "go run ."].join("\n"),
-      hint: tokenHint,
-    },
+    { title: "Go", text: withVariables(...goProject, "go mod tidy", "go run ."), hint: "" },
   ];
-}
-
-/** @param {number} bytes */
-function hex(bytes) {
-  const random = crypto.getRandomValues(new Uint8Array(bytes));
-  return Array.from(random, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }

@@ -2,10 +2,11 @@
 // Onboarding view, shown until the first trace arrives.
 
 /** @import { Page } from "../base/page.js" */
+/** @import { Snippet, Step } from "./commands.js" */
 import { getJson, getServices } from "../base/api.js";
-import { copyButton, h } from "../base/dom.js";
+import { codeSpans, copyButton, h } from "../base/dom.js";
 import { asyncSection } from "../base/page.js";
-import { commands, doctorCommand, externalGrpcEndpoint, externalUrl } from "./commands.js";
+import { doctorCommand, firstSteps } from "./commands.js";
 
 /** Interval between checks for the first trace. */
 const POLL_INTERVAL_MS = 2000;
@@ -18,44 +19,25 @@ export function onboarding(page) {
     "section",
     { class: "first", "data-testid": "first-trace" },
     h("h1", {}, "Send your first trace"),
-    h("p", { role: "status" }, "No traces yet. This page refreshes when the first trace arrives."),
-    asyncSection(page, about, ({ otlpHttp, otlpGrpc, sendingNeedsToken }) => {
-      if (!otlpHttp)
-        return [
-          h(
-            "p",
-            {},
-            "Send OTLP over gRPC to ",
-            h("code", {}, externalGrpcEndpoint(otlpGrpc, location.hostname)),
-            ".",
-          ),
-        ];
+    h(
+      "p",
+      { role: "status" },
+      "No traces yet. Take any of these steps; this page changes when the first span arrives.",
+    ),
+    asyncSection(page, about, (listeners) => {
       const isWindows = navigator.userAgent.includes("Windows");
-      return commands(
-        externalUrl(otlpHttp, location.hostname),
-        Date.now(),
-        sendingNeedsToken,
-        isWindows,
-      ).map(({ title, text, hint }) =>
-        h(
-          "section",
-          { class: "card" },
-          h("h2", {}, title),
-          h(
-            "div",
-            { class: "command" },
-            h("pre", { tabindex: 0 }, text),
-            copyButton(text, "snippet"),
-          ),
-          hint &&
-            h(
-              "p",
-              { class: "hint" },
-              ...hint.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part)),
-            ),
-        ),
-      );
+      const { notes, steps } = firstSteps(listeners, location.origin, isWindows);
+      return [
+        ...notes.map((note) => h("p", { class: "first-note" }, ...codeSpans(note))),
+        ...steps.map(stepCard),
+      ];
     }),
+    h(
+      "p",
+      {},
+      h("a", { href: "/alerts", "data-nav": true }, "Add a destination"),
+      " to be notified of incidents and new errors in Slack, Discord, Teams or ntfy.",
+    ),
     h(
       "p",
       {},
@@ -64,6 +46,32 @@ export function onboarding(page) {
       " to diagnose the problem.",
     ),
   );
+}
+
+/** @param {Step} step */
+function stepCard(step) {
+  return h(
+    "section",
+    { class: "card", "data-testid": "first-step" },
+    h("h2", {}, step.title),
+    ...snippet(step),
+    ...(step.examples ?? []).map((example) =>
+      h("details", {}, h("summary", {}, example.title), ...snippet(example)),
+    ),
+  );
+}
+
+/** @param {Snippet} snippet */
+function snippet({ title, text, hint }) {
+  return [
+    h(
+      "div",
+      { class: "command" },
+      h("pre", { tabindex: 0 }, text),
+      copyButton(text, `the commands of "${title}"`),
+    ),
+    hint && h("p", { class: "hint" }, ...codeSpans(hint)),
+  ];
 }
 
 /** @param {Page} page */
