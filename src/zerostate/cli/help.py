@@ -8,7 +8,7 @@ from typing import Any, Final, final
 
 import typer
 from typer._click.formatting import HelpFormatter
-from typer.core import TyperArgument, TyperGroup
+from typer.core import TyperArgument, TyperCommand, TyperGroup
 from typing_extensions import override
 
 # Typer's contexts, formatters and commands have private types.
@@ -21,6 +21,18 @@ _SECTIONS: Final = {
     "Operate": "token config backup repair",
     "Task network": "demo node task guild channel key watchtower",
 }
+
+_UP_SECTIONS: Final = {
+    "Addresses": "host otlp_http otlp_grpc ui cors_origin",
+    "Storage and retention": "data store read_only keep keep_incidents max_disk"
+    " max_log_disk max_metric_disk max_spans",
+    "Processing and alerts": "config alerts memory_limit",
+    "TLS and tokens": "tls_cert tls_key tls_client_ca require_tokens open_otlp open_all",
+    "Proxy and single sign-on": "public_url trusted_proxy user_header triage_user"
+    " notify_user",
+    "Logs and monitoring": "audit_log json_logs debug_incidents health_socket",
+}
+"""The parameters of ``zerostate up``. The others are listed last."""
 
 _STEPS_WITH_STACK: Final = {
     "zerostate up": "Start the stack, and leave it running.",
@@ -126,6 +138,22 @@ class MainGroup(TyperGroup):
         steps = _STEPS_WITH_STACK if has_stack else _STEPS_WITHOUT_STACK
         with formatter.section("First steps"):
             formatter.write_dl(list(steps.items()), col_max=max(map(len, steps)))
+
+
+@final
+class UpCommand(TyperCommand):
+    """A command whose many options are listed in sections."""
+
+    @override
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        rows = {each.name: each.get_help_record(ctx) for each in self.get_params(ctx)}
+        sections = {
+            title: [rows.pop(name) for name in names.split()]
+            for title, names in _UP_SECTIONS.items()
+        }
+        for title, own in (sections | {"Other options": [*rows.values()]}).items():
+            with formatter.section(title):
+                formatter.write_dl(list(filter(None, own)))
 
 
 def _adjust_help(command: Any) -> None:

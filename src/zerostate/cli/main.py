@@ -28,7 +28,7 @@ from zerostate.cli.failures import (
     failure_lines,
     one_line,
 )
-from zerostate.cli.help import MainGroup
+from zerostate.cli.help import MainGroup, UpCommand
 from zerostate.cli.home_paths import expand_path_parameters
 from zerostate.cli.mcp.command import mcp
 from zerostate.cli.node.channel import channel_app
@@ -147,7 +147,7 @@ def _options(
         print(context.get_help())
 
 
-app.command()(up)
+app.command(cls=UpCommand)(up)
 
 
 @app.command(

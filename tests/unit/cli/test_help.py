@@ -99,6 +99,18 @@ def test_h_is_short_for_help(capsys):
     assert "--otlp-http PORT" in capsys.readouterr().out
 
 
+def test_options_of_up_are_in_sections(help_pages):
+    lines = help_pages["zerostate up"]
+
+    def flags(title):
+        section = takewhile(bool, lines[lines.index(f"{title}:") + 1 :])
+        return [option for option, _ in options_of(list(section))]
+
+    assert "--ui PORT" in flags("Addresses")
+    assert flags("Other options") == ["-v, --verbose", "-h, --help"]
+    assert "--notify-user NAME" in flags("Proxy and single sign-on")
+
+
 def test_every_command_is_in_one_section(help_pages):
     listed = [line.split()[0] for line in help_pages["zerostate"] if line[:2] == "  "]
     commands = typer.main.get_command(app).commands
