@@ -118,7 +118,7 @@ def test_job_tutorial_runs_on_three_peers(stack, tmp_path):
             time.sleep(0.5)  # another process cannot use a fake clock
 
     with ExitStack() as nodes:
-        first = start(requester, listen=["/ip4/127.0.0.1/tcp/0"], jaeger_ui=stack["ui"])
+        first = start(requester, listen=["/ip4/127.0.0.1/tcp/0"])
         addresses = ready_line(first)["addresses"]
         executors = [
             start(worker.replace("executor-1", name), bootstrap=addresses)
@@ -127,7 +127,7 @@ def test_job_tutorial_runs_on_three_peers(stack, tmp_path):
         for executor in executors:
             ready_line(executor)
         run(peers)
-        trace_id = run(job, attempts_s=0).split("/")[-1].partition("?")[0]
+        trace_id = run(job, attempts_s=0).split()[-1]
         run(show, trace_id)
         run(verify, trace_id)
 
