@@ -202,6 +202,7 @@ def _operation_lines(incident: Incident) -> Iterator[str]:
     entries = [each for each in incident["operations"] if each["entry"]]
     others = [each for each in incident["operations"] if not each["entry"]]
     about = "about " if incident["estimated"] else ""
+    outcome = incident.get("outcome", "failed")
     shown = entries[:_MAX_OPERATIONS] + others[:_MAX_OPERATIONS]
     for each in shown:
         if is_health_check(each["operation"]):
@@ -210,7 +211,7 @@ def _operation_lines(incident: Incident) -> Iterator[str]:
             noun = "user requests" if each["entry"] else "internal attempts"
         yield (
             f"{each['service']} {readable_name(each['operation'])}: {about}{each['affected']:,} of"
-            f" {each['requests']:,} {noun} affected, {each['failed']:,} failed"
+            f" {each['requests']:,} {noun} affected, {each['failed']:,} {outcome}"
         )
     total = len(incident["operations"]) + incident.get("omittedOperations", 0)
     if total > len(shown):

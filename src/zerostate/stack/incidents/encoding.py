@@ -16,6 +16,7 @@ from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 from zerostate.trace_analysis.incidents.wording.brief import Line, brief_of
 from zerostate.trace_analysis.incidents.wording.narration import narrate
+from zerostate.trace_analysis.incidents.wording.outcomes import outcome_of
 from zerostate.trace_analysis.incidents.wording.titles import change_title, title_of
 from zerostate.trace_analysis.reading.roles import is_health_check
 from zerostate.units import NS_PER_MS, NS_PER_S
@@ -67,6 +68,7 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
         "reasons": [reason_json(each) for each in incident.reasons],
         "affectedRequests": requests,
         "failedRequests": failed,
+        "outcome": outcome_of(incident),
         "estimated": incident.is_estimate,
         "operations": list(map(_operation, incident.operations[:MAX_OPERATIONS])),
         "path": [{"name": name, "operation": step} for name, step in main.path],

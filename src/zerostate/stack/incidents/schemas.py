@@ -134,6 +134,7 @@ class Incident(TypedDict):
     reasons: NotRequired[list[Reason]]
     affectedRequests: int
     failedRequests: int
+    outcome: NotRequired[str]
     estimated: bool
     affected: NotRequired[Affected]
     operations: list[AffectedOperation]

@@ -25,7 +25,7 @@ _REASON: Final = define(
     "held_while_idle",
     "{has_callers:?The successful requests of its callers}"
     "{has_callers:^All other requests} stopped too, or became rare."
-    " It becomes an incident if they return without it.",
+    " If they resume while it stays silent, an incident opens.",
 )
 
 _HOUR_S: Final = 3_600

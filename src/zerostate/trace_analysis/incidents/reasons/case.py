@@ -249,10 +249,12 @@ class Case:
             requests.is_earlier == found.is_against_past
         )
         is_past = self.periods.before_s[1] <= self.periods.during_s[0]
+        is_rejected = self.main.effect is Effect.REJECTING and not self._is_handled
         return fact(
             "contrast",
             **found.counts,
-            is_failure=self.is_failure,
+            is_failure=self.is_failure and not is_rejected,
+            is_rejected=is_rejected,
             is_handled=self._is_handled,
             is_sampled=is_sample and self.is_sampled(requests.is_affected),
             are_others_sampled=is_sample and self.is_sampled(is_other),

@@ -14,8 +14,10 @@ _MOSTLY: Final = "{step:?, mostly {step:short}}"
 _ABOUT: Final = "{is_estimate:?about }"
 _OBSERVED: Final = "{symptom}{stopped:?, and {stopped:names} stopped at the same time}"
 _STATE: Final = (
-    "{is_handled:?affected}{is_handled:^{is_failure:?failed}{is_failure:^slow}}"
+    "{is_rejected:?rejected}{is_handled:^{is_failure:?failed}}"
+    "{is_rejected:^{is_handled:?affected}{is_failure:^slow}}"
 )
+_FAILURES: Final = "{is_rejected:?rejections}{is_rejected:^failures}"
 
 _SUBJECTS: Final = {
     "resource": "{name}{part:? ({part})}",
@@ -77,13 +79,14 @@ _SYMPTOMS: Final = {
 _SUMMARIES: Final = {
     "lead": "{subject} {is_ongoing:?{count:has} been}{is_ongoing:^{count:was}} {state}"
     "{is_intermittent:? intermittently} for {is_minimum:?at least }{length_s:length}"
-    "{slow_s:?, {is_amid:?amid}{is_amid:^following} {slow_s:length} of delays}"
-    "{before_s:?, following {before_s:length} of failures}{then}",
-    "then_failing": ", and {is_ongoing:?{count:has} since been}{is_ongoing:^then} failing"
+    "{slow_s:?, {is_amid:?during}{is_amid:^following} {slow_s:length} of delays}"
+    "{before_s:?, following {before_s:length} of " + _FAILURES + "}{then}",
+    "then_failing": ", and {is_ongoing:?{count:has} since been}{is_ongoing:^then}"
+    " {is_rejected:?rejecting requests}{is_rejected:^failing}"
     " for {is_minimum:?at least }{length_s:length}",
     "later": "Later, {symptom}.",
     "predicate": "{is_ongoing:?{count:is}}{is_ongoing:^{count:was}} {state}"
-    "{is_release:? after its deployment}{has_failures:?, with failures}",
+    "{is_release:? after its deployment}{has_failures:?, with " + _FAILURES + "}",
     "state": "{is_partial:?partly }{state}{pressures:? under {pressures:and}}",
     "contention": "contention",
     "concurrency_limit": "a concurrency limit",
@@ -96,10 +99,12 @@ _SUMMARIES: Final = {
     "affected": "; " + _ABOUT + "{count:,} {noun}{count:s} {count:was} {state}.",
     "failed": "; "
     + _ABOUT
-    + "{count:,} request{count:s} failed{slow:? and {slow:,} {slow:was} slow}.",
+    + "{count:,} request{count:s} failed{or_rejected:? or {count:was} rejected}"
+    "{slow:? and {slow:,} {slow:was} slow}.",
     "never_ended": "; " + _ABOUT + "{count:,} request{count:s} did not end.",
     "harm": "{is_estimate:?About }{count:,}{total:? of {total:,} {noun}{total:s}}{total:^ {noun}{count:s}}"
-    " {is_passive:?{count:was} }{state}{slow:?, and {slow:,} {slow:was} slow}"
+    " {is_passive:?{count:was} }{state}{or_rejected:? or {count:was} rejected}"
+    "{slow:?, and {slow:,} {slow:was} slow}"
     "{others:?, and {others:,} more {others:was} affected}.",
     "no_reason": "The underlying reason is unknown.",
     "reason": "{claim} ({proof})",

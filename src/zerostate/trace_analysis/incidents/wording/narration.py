@@ -31,6 +31,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     QUIET_S,
     STEP_S,
 )
+from zerostate.trace_analysis.incidents.wording.outcomes import only_rejects, outcome_of
 
 
 def narrate(incident: Incident, status: Status) -> str:
@@ -110,6 +111,7 @@ def lead_of(incident: Incident, status: Status) -> Fact:
         count=main.subject.values.get("count", 1),
         is_ongoing=status is Status.ONGOING,
         is_minimum=status in (Status.ADOPTED, Status.NO_DATA),
+        is_rejected=only_rejects(incident),
     )
     lead = stage(
         "lead",
@@ -173,9 +175,9 @@ def _consequence(incident: Incident) -> Statement:
     counted = partial(fact, count=failed or requests, is_estimate=incident.is_estimate)
     if failed and effect is Effect.HANGING:
         return counted("never_ended")
-    if failed and effect is not Effect.REJECTING:
-        others = "slow" if effect in DELAYS else "others"
-        return counted("failed", **{others: requests - failed})
+    if failed and (outcome := outcome_of(incident)) != "rejected":
+        others = {"slow" if effect in DELAYS else "others": requests - failed}
+        return counted("failed", or_rejected=outcome != "failed", **others)
     noun, state = "request", "slow" if effect in DELAYS else "affected"
     if effect is Effect.LOGGING:
         noun, state = "record", "logged"

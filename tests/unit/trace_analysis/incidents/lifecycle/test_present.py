@@ -97,7 +97,7 @@ def test_slowdown_that_failures_interrupted_is_slow_again(failing_s):
 def test_ended_slowdown_gives_the_duration_of_its_failures():
     [incident] = _queries(_interrupted(1_500, 3_000), 3_300).incidents(3_300)
 
-    assert "mysql was failing for 58 s, amid 40 min of delays" in incident["summary"]
+    assert "mysql was failing for 58 s, during 40 min of delays" in incident["summary"]
 
 
 @pytest.mark.parametrize("failing_s", [600, 1_500, 2_200])

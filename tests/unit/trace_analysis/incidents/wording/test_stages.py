@@ -70,4 +70,4 @@ def test_brief_failures_do_not_get_the_duration_of_the_delays_around_them():
 
     summary = _incident(delays, range(320, 350), 700)["summary"]
 
-    assert "web was failing for 29 s, amid 81 s of delays" in summary
+    assert "web was failing for 29 s, during 81 s of delays" in summary

@@ -47,13 +47,20 @@ def _title(name, kind, subject="{}", status=Status.ONGOING, caller="shop", **fie
         (("redis://cache", "dependency"), "Redis of shop"),
         (("[::1]:8080", "dependency"), "A dependency of shop"),
         (("payments", "dependency"), "payments"),
+        (("pay.example.test:8443", "dependency"), "pay.example.test"),
+        (("localhost:8443", "dependency"), "A dependency of shop"),
+        (("10.0.0.1:8443", "dependency"), "A dependency of shop"),
+        ((f"{'x' * 70}.example.test", "dependency"), "A dependency of shop"),
+        (("api", "service", "{} (instance shop-2)"), "api (instance shop-2)"),
+        (("api", "service", "{} (instance 4f1c2a9be07d)"), "Part of api"),
+        (("api", "service", f"{{}} (instance {'x' * 70})"), "Part of api"),
         (("api", "service", "{} (instance 10.0.0.1:80)"), "Part of api"),
         (("https://sqs.example/1/mail", "queue", "The queue {}"), "The queue mail"),
         (("10.0.0.1", "host", "Host {}"), "A host of shop"),
         (("app-1", "host", "Host {}"), "Host app-1"),
     ],
 )
-def test_title_names_the_subject_without_an_address(arguments, subject):
+def test_title_names_the_subject_without_an_ip_address_or_id(arguments, subject):
     assert _title(*arguments) == f"{subject} is slow"
 
 
