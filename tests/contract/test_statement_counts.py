@@ -300,3 +300,23 @@ def test_inexact_counts_are_marked(with_store, monkeypatch, weight, limits, expe
         body["estimated"],
         body["complete"],
     ) == expected
+
+
+def test_words_select_statements_before_the_limit(with_store, monkeypatch):
+    monkeypatch.setattr("zerostate.stack.api.native.statements.MAX_QUERIES", 1)
+    recording = Recording()
+    page = recording.add("web GET /", 59, 3)
+    call(recording, page, 59, BOOKS, 2)
+    call(recording, page, 61, SECRET, 1)
+
+    async def scenario(store):
+        await store.write(recording.batch())
+        analyses = analyses_of(store)
+
+        found = await ranked(analyses, words="SECRET_table postgresql")
+
+        assert [each["statement"] for each in found["queries"]] == [SECRET]
+        assert (found["queryCount"], found["totalNano"]) == (1, 3 * 10**9)
+        assert not (await ranked(analyses, words="books mysql"))["queries"]
+
+    with_store(scenario)

@@ -91,7 +91,9 @@ def error_lines(response: ErrorGroups, all_option: str) -> Iterator[str]:
         yield f"Not shown: {format_count(hidden, 'group')} with another status; use {all_option}."
     elif not groups:
         yield "no errors"
-    if not response["complete"]:
+    if response.get("lagging"):
+        yield "Errors may be missing: the newest or imported traces are still being analysed."
+    elif not response["complete"]:
         traces = format_count(response["analysedTraces"], "trace")
         yield f"Errors may be missing: the search has covered {traces}. Try again, or narrow the time range."
 

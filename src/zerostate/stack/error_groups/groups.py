@@ -1,6 +1,6 @@
 """Failed traces, grouped by the origin of their error."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -16,7 +16,10 @@ from zerostate.stack.error_groups.schemas import (
 from zerostate.stack.error_groups.signature import Failure, Signature
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
+from zerostate.trace_analysis.error_groups.fingerprint import (
+    message_key,
+    normalise_message,
+)
 from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.trace_analysis.reading.columns.arrays import encode
 from zerostate.trace_analysis.reading.columns.spans import Array
@@ -32,6 +35,9 @@ _MAX_OPERATIONS: Final = 2
 _MAX_ENDPOINTS: Final = 10
 _MAX_HASHES: Final = 5
 _IMPACTS: Final = ("request", "job", "logged", "handled", "background")
+
+_UNKNOWN_ERROR_TYPE: Final = "_OTHER"
+"""OpenTelemetry's placeholder for ``error.type``, which stands in for a missing message."""
 
 
 class Grouping(NamedTuple):
@@ -63,7 +69,8 @@ def error_groups(failures: Failures, window: Window) -> Grouping:
     impacts = np.array([_IMPACTS.index(each.impact) for each in failures.causes])
     with CPU_LIMITER:
         for own in _by_group(rows, failures.causes):
-            groups.append(group := _group_json(own, failures, window))
+            example = failures.failure(_typical(own, failures.causes))
+            groups.append(group := _group_json(own, example, failures, window))
             # Handled occurrences must not lift a group above one that fails more requests.
             impact = _IMPACTS.index(group["impact"])
             is_worst = impacts[own["cause"]] == impact
@@ -71,7 +78,7 @@ def error_groups(failures: Failures, window: Window) -> Grouping:
             causes = dict.fromkeys(own["cause"].tolist())
             distinct = dict.fromkeys(failures.causes[at].content_hash for at in causes)
             hashes[group["id"]] = tuple(distinct)[:_MAX_HASHES]
-            examples[group["id"]] = failures.failure(own[0])
+            examples[group["id"]] = example
     is_analysed = has_mark(rows, Mark.DIAGNOSED) & ~has_mark(rows, Mark.LOGGED)
     groups.sort(key=lambda g: (ranks[g["id"]], -g["count"], g["id"]))
     body: ErrorGroups = {
@@ -88,7 +95,8 @@ def error_groups(failures: Failures, window: Window) -> Grouping:
 def _by_group(rows: Array, causes: Sequence[Failure]) -> list[Array]:
     """Return the rows of each group, best example first.
 
-    Evidence of a crash is rare, and explains the other failures. Then the newest is best.
+    Evidence of a crash is rare, but explains the other failures, so it gives the title.
+    Then the newest is best.
     """
     groups = encode((each.group_id for each in causes), {})[rows["cause"]]
     is_crash = np.array([each.has_orphans for each in causes], bool)[rows["cause"]]
@@ -98,13 +106,28 @@ def _by_group(rows: Array, causes: Sequence[Failure]) -> list[Array]:
     return np.split(rows.take(order), starts)[1:]
 
 
+def _typical(rows: Array, causes: Sequence[Failure]) -> Array:
+    """Return the first of a group's rows that have its most frequent message."""
+    totals = _totals(rows["cause"], rows["weight"])
+    messages = {at: causes[at].origin["message"] for at in totals}
+    keys = {text: message_key(text) for text in set(messages.values())}
+    weights: defaultdict[str, float] = defaultdict(float)
+    for at, total in totals.items():
+        weights[keys[messages[at]]] += total
+    cause = max(totals, key=lambda at: weights[keys[messages[at]]])
+    row: Array = rows[np.argmax(rows["cause"] == cause)]
+    return row
+
+
 def _totals(indices: Array, weights: Array) -> dict[int, float]:
     """Return the weight of each index, in the order of their first rows."""
     totals = np.bincount(indices, weights)
     return {at: float(totals[at]) for at in dict.fromkeys(indices.tolist())}
 
 
-def _group_json(rows: Array, failures: Failures, window: Window) -> ErrorGroup:
+def _group_json(
+    rows: Array, example: Failure, failures: Failures, window: Window
+) -> ErrorGroup:
     weights, starts_ns, firsts_ns = rows["weight"], rows["start_ns"], earliest_ns(rows)
     precision: Precision = "exact"
     if failures.is_truncated or has_mark(rows, Mark.UNDERCOUNTED).any():
@@ -127,15 +150,18 @@ def _group_json(rows: Array, failures: Failures, window: Window) -> ErrorGroup:
     trend = np.bincount(
         steps.clip(0, TREND_STEPS - 1).astype(int), weights, TREND_STEPS
     )
+    message = example.origin["message"]
     group: ErrorGroup = {
         "id": first.group_id,
         "title": first.title,
         "service": reported_by if first.is_own else first.origin["service"],
         "reportedBy": reported_by,
         "operation": _operations(members, shares),
-        "message": first.origin["message"],
-        "frames": next((each.frames for each in members if each.frames), []),
-        "exceptionType": first.exception_type,
+        "message": "" if message == _UNKNOWN_ERROR_TYPE else message,
+        "frames": next(
+            (each.frames for each in (example, *members) if each.frames), []
+        ),
+        "exceptionType": example.exception_type,
         "endpoints": _endpoints(endpoints),
         "impact": min((each.impact for each in members), key=_IMPACTS.index),
         "count": round(float(weights.sum())),

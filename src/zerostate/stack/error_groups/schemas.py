@@ -93,4 +93,5 @@ class ErrorGroups(TypedDict):
     stepNano: str
     analysedTraces: int
     complete: bool
+    lagging: NotRequired[bool]
     preview: bool

@@ -86,6 +86,7 @@ class ErrorTriage:
         grouping = await asyncio.to_thread(error_groups, failures, window)
         if is_stale:
             grouping.body["complete"] = False
+            grouping.body["lagging"] = True
         if not grouping.hashes:
             return grouping
         try:

@@ -165,6 +165,8 @@ def test_only_a_request_that_waits_starts_a_round(timer):
             await stack.store.write(_outage().batch())
             stack.clock.now_s += 7
             assert await views(wait="false") == (0, 0, False, 7)
+            errors = await client.get("errors", params={"wait": "false"})
+            assert errors.json()["lagging"]
             assert running.health.rounds == 1
             assert await views() == await views(wait="false") == (1, 1, True, 0)
 

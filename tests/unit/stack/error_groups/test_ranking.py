@@ -25,3 +25,30 @@ def test_groups_rank_by_the_requests_that_they_fail(with_stack):
         assert groups[-1]["status"] == "regressed"
 
     with_stack(scenario)
+
+
+def test_group_quotes_its_most_frequent_message(with_stack):
+    async def scenario(stack):
+        spans = Recording()
+        for at, message in enumerate(["refused", "refused", "reset"]):
+            parent = spans.add("shop GET /", at / 2, error="HTTP 500")
+            call = {"parent": parent, "kind": SpanKind.CLIENT, "error": message}
+            spans.add("shop GET", at / 2, facts={"url.full": "http://bank/"}, **call)
+
+        [group] = await groups_in(stack, spans)
+
+        assert (group["count"], group["message"]) == (3, "refused")
+
+    with_stack(scenario)
+
+
+def test_placeholder_for_an_unknown_error_type_is_not_a_message(with_stack):
+    async def scenario(stack):
+        spans = Recording()
+        spans.add("shop GET /", 1, error="", facts={"error.type": "_OTHER"})
+
+        [group] = await groups_in(stack, spans)
+
+        assert group["message"] == ""
+
+    with_stack(scenario)

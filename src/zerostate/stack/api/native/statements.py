@@ -90,6 +90,7 @@ class _Ranking:
             for environment, name, namespace, database in scopes
         ]
         self._rows = counts.rows.compress(np.array(is_selected, bool)[groups])
+        self._words = filters.get("words", "").casefold().split()
         self._first_call_s = int(counts.rows["at_s"].min()) if len(counts.rows) else 0
         self._environments = sorted({name for name, *_ in scopes if name})
         self._services = service_names((name, space) for _, name, space, _ in scopes)
@@ -97,16 +98,25 @@ class _Ranking:
     def body(self, *, is_complete: bool) -> RankedQueries:
         rows = self._rows
         examples, groups = combine(rows["database"], rows["statement"])
-        top = np.argsort(-np.bincount(groups, rows["time_us"]))[:MAX_QUERIES]
+        order = np.argsort(-np.bincount(groups, rows["time_us"]))
+        if self._words:
+            is_match = np.array(list(map(self._has_words, rows.take(examples))), bool)
+            order = order[is_match[order]]
+        top = order[:MAX_QUERIES]
         return {
             "queries": [self._query(rows.compress(groups == each)) for each in top],
-            "queryCount": len(examples),
+            "queryCount": len(order),
             "totalNano": _total_ns(rows),
             "stepSeconds": _step_minutes(self._minutes) * 60,
             "environments": self._environments,
             "estimated": bool(self._counts.inexact_s or rows["weighted"].any()),
             "complete": is_complete,
         }
+
+    def _has_words(self, row: Array) -> bool:
+        texts = (self._names[int(row[key])] for key in ("statement", "database"))
+        text = "\n".join(texts).casefold()
+        return all(word in text for word in self._words)
 
     def _query(self, steps: Array) -> RankedQuery:
         names = self._names
