@@ -138,19 +138,29 @@ def test_history_groups_recurrences_and_colours_by_impact(
     unwatched: Page, url: str
 ) -> None:
     page, [incident] = unwatched, incidents_at(url)
-    earlier = incident | {"status": "recovered", "failedRequests": 925}
+    query = {"signal": "traces", "text": "{}", "parameters": {}}
+    incident["reasons"] = [{"text": "The cache was full", "query": query}]
+    earlier = incident | {
+        "status": "recovered",
+        "failedRequests": 925,
+        "outcome": "rejected",
+    }
     earlier |= {"affectedRequests": 1_000, "endTimeUnixNano": str(time.time_ns())}
     other = earlier | {"environment": "staging"}
-    body = {"incidents": [incident, earlier, other], "notice": "", "state": "current"}
+    body = {
+        "incidents": [incident, earlier, other, earlier | {"reasons": []}],
+        "notice": "",
+        "state": "current",
+    }
     page.goto(f"{url}/about")
     page.route(_LISTING, lambda route: route.fulfill(json=body))
     navigation = page.get_by_role("navigation", name="Main")
     navigation.get_by_role("link", name="Incidents").click()
 
-    expect(page.locator(".card > .incidents > li")).to_have_count(2)
+    expect(page.locator(".card > .incidents > li")).to_have_count(3)
     page.get_by_text("1 earlier occurrence").click()
     mark = page.get_by_test_id("recurrences").locator(".mark.error")
-    expect(mark).to_have_text("925 failed, 75 slow")
+    expect(mark).to_have_text("925 rejected, 75 slow")
     accessible(page)
     navigation.get_by_role("link", name="Overview").click()
     expect(page.get_by_role("heading", level=1)).to_have_text("Overview")

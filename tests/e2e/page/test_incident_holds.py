@@ -84,11 +84,11 @@ def test_every_list_shows_an_active_hold_and_the_notice(page: Page, url: str) ->
         page.goto(url + path)
         row = page.locator("[data-testid=hold]:visible")
         if path != "/incidents":
-            fold = page.get_by_text("1 change with a harmless explanation")
+            fold = page.get_by_text("1 service without recorded requests")
             expect(fold).to_be_visible()
             expect(row).to_have_count(0)
             fold.press("Enter")
-        for text in ("since", active["title"], "tolerated until", _MARKUP):
+        for text in ("since", active["title"], "on hold until", _MARKUP):
             expect(row).to_contain_text(text)
         expect(page.get_by_test_id("incident-notice")).to_have_text("A part failed.")
 
@@ -109,7 +109,7 @@ def test_new_hold_appears_while_the_pointer_rests_on_no_incidents(
 
     fields["holds"] = [hold(int(time.time()))]
 
-    expect(page.get_by_text("harmless explanation")).to_be_visible()
+    expect(page.get_by_text("On hold").first).to_be_visible()
     expect(page.get_by_test_id("hold")).to_have_count(1)
 
 

@@ -71,3 +71,51 @@ def test_overview_leads_to_the_cause_in_one_click(browser, shop_ui, link, cause)
         page.get_by_role("link", name=link).click()
         expect(page.locator(".home")).to_have_count(0)
         expect(page.locator("main")).to_contain_text(cause)
+
+
+def test_link_to_a_comparison_opens_with_it(browser, shop_ui):
+    with browser.new_page() as page:
+        page.goto(f"{shop_ui}/service?name=orders&compare=versions")
+        expect(page.get_by_role("table", name="Endpoints")).to_be_visible()
+        versions = page.get_by_role("table", name="Versions")
+        expect(versions).to_be_in_viewport(ratio=1)
+
+
+def test_service_lists_its_incidents_and_errors_before_its_queries(browser, shop_ui):
+    with browser.new_page() as page:
+        page.goto(f"{shop_ui}/service?name=payments")
+        expect(page.get_by_test_id("error-group").first).to_contain_text("payments")
+        titles = page.locator(".card-head h2").all_inner_texts()
+        assert titles[:2] == ["Incidents", "Errors"]
+
+
+def test_queries_show_their_database_and_can_be_filtered(browser, shop_ui):
+    with browser.new_page() as page:
+        page.goto(f"{shop_ui}/queries")
+        rows = page.get_by_role("table", name="Queries").locator("tbody tr")
+        page.get_by_label("Filter queries").fill("pg_sleep")
+        expect(rows).to_have_count(1)
+        expect(rows.locator("[data-label=Database]")).to_contain_text("postgresql")
+        page.reload()
+        expect(rows).to_have_count(1)
+
+
+def test_trace_results_have_headings_and_rows_of_one_height(browser, shop_ui):
+    with browser.new_page() as page:
+        page.goto(f"{shop_ui}/search?service=storefront")
+        expect(page.locator(".trace-headings")).to_contain_text("Duration")
+        heights = page.get_by_test_id("trace-row").evaluate_all(
+            "rows => rows.slice(0, 8).map(row => (row.scrollIntoView(), row.offsetHeight))"
+        )
+        assert len(set(heights)) == 1
+
+
+def test_phone_shows_entire_span_names_and_tick_labels(browser, shop_ui):
+    is_clipped = (
+        "e => e.scrollWidth > e.clientWidth || e.scrollHeight > e.clientHeight + 2"
+    )
+    with browser.new_page(viewport={"width": 390, "height": 844}) as page:
+        page.goto(f"{shop_ui}/trace/c7816a23")
+        expect(page.get_by_test_id("span-row")).to_have_count(9)
+        for label in page.locator(".span-name, .tick:visible").all():
+            assert not label.evaluate(is_clipped), label.inner_text()

@@ -17,7 +17,7 @@ import { taskSteps } from "./static/trace/folds.js";
 import { buildTrace, rawStartNs, rowsOf, titleSpan } from "./static/trace/model.js";
 import { framesOf, operationsOf } from "./static/trace/operations.js";
 import { readPath } from "./static/trace/critical_path.js";
-import { selfNs } from "./static/trace/self_time.js";
+import { busyNs, selfNs } from "./static/trace/self_time.js";
 import {
   FULL_VIEWPORT,
   byKey,
@@ -282,6 +282,17 @@ test("differencesOf classifies added, removed, slower and faster operations", ()
     ["new", 1, "new", 10],
     ["same", 1, "alike", -1],
   ]);
+});
+
+test("differencesOf ignores a change that is negligible for the trace", () => {
+  const withCall = (to) => operationsOf(trace(span("a", "", 0, 10_000), span("b", "a", 0, to)));
+  const changeOf = (to) => differencesOf(withCall(to), withCall(10))[1].change;
+  assert.deepEqual([changeOf(20), changeOf(200)], ["alike", "slower"]);
+});
+
+test("folded calls count neither the gap between them nor their overlap", () => {
+  const calls = [span("b", "a", 0, 2), span("c", "a", 1, 3), span("d", "a", 400, 401)];
+  assert.equal(busyNs(trace(span("a", "", 0, 402), ...calls).roots[0].children), 4);
 });
 
 test("differencesOf uses span durations when children overlap", () => {

@@ -7,6 +7,7 @@ import { keepDrawn } from "./canvas.js";
 import { canvasColour } from "./colours.js";
 import { displayName, h, svg } from "./dom.js";
 import { dateMinute, dateTime } from "./format.js";
+import { placeLabels } from "./line_labels.js";
 
 const DAY_S = 86_400;
 
@@ -133,19 +134,18 @@ export function timeChart({
       element.style.width = `${position(endMs / 1000) - position(startMs / 1000)}px`;
       self.over.append(element);
     }
-    // A label may extend to the next line. The last one takes the side with more room.
     const lefts = lines.map(({ timeS }) => position(timeS));
-    for (const [at, { element }] of lines.entries()) {
-      const [beforePx, afterPx] = [
-        (lefts[at] - (lefts[at - 1] ?? -lefts[at])) / 2,
-        (lefts[at + 1] ?? widthPx) - lefts[at],
-      ];
-      const isFlipped = at === lines.length - 1 && afterPx < Math.min(beforePx, widthPx / 3);
-      element.style.left = `${lefts[at]}px`;
-      element.style.maxWidth = `${isFlipped ? beforePx : afterPx}px`;
-      if (isFlipped && at) lines[at - 1].element.style.maxWidth = `${beforePx}px`;
-      element.classList.toggle("flipped", isFlipped);
+    for (const { element } of lines) {
+      element.style.maxWidth = "";
       self.over.append(element);
+    }
+    // The width is rounded, and a fraction too little would truncate the label.
+    const widths = lines.map(({ element }) => element.offsetWidth + 1);
+    for (const [at, { isFlipped, maxWidthPx }] of placeLabels(lefts, widths, widthPx).entries()) {
+      const { style, classList } = lines[at].element;
+      style.left = `${lefts[at]}px`;
+      style.maxWidth = `${maxWidthPx}px`;
+      classList.toggle("flipped", isFlipped);
     }
   };
   const isLabelled = !lane || lane === "first";

@@ -73,11 +73,32 @@ function openDialog(viewKeys) {
     h("h2", { id: "keys-title" }, "Keyboard shortcuts"),
     viewKeys.length > 0 && list("Current page", viewKeys),
     list("Global", globalKeys),
+    documentation(),
     h("form", { method: "dialog" }, h("button", {}, "Close")),
   );
   dialog.addEventListener("close", () => dialog.remove());
   document.body.append(dialog);
   dialog.showModal();
+}
+
+/** The manual is neither installed nor at a public address, so there is nothing to link to. */
+function documentation() {
+  const code = (/** @type {string} */ text) => h("code", {}, text);
+  return h(
+    "section",
+    {},
+    h("h3", {}, "Documentation"),
+    h(
+      "p",
+      {},
+      code("zerostate --help"),
+      " lists the commands and the first steps. The manual starts at ",
+      code("docs/README.md"),
+      " in the source from which you installed ZeroState; there, ",
+      code("make docs-site"),
+      " builds it as a searchable site.",
+    ),
+  );
 }
 
 /**

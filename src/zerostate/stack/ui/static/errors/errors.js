@@ -58,6 +58,8 @@ export function show(page) {
     String(groups.map(({ id, count, status }) => [id, count, status]));
   /** @type {ErrorGroup[]} */
   let shown = [];
+  /** @type {boolean | undefined} */
+  let isLagging;
   const list = h("div");
   const drawList = () => {
     const listing = currentListing();
@@ -79,6 +81,7 @@ export function show(page) {
   /** @param {ErrorGroups} result */
   const draw = (result) => {
     shown = result.groups;
+    isLagging = result.lagging;
     const wanted = currentListing().group;
     const successor = shown.find(({ formerIds }) => formerIds?.includes(wanted));
     if (successor && !shown.some(({ id }) => id === wanted)) setParams({ group: successor.id });
@@ -86,6 +89,7 @@ export function show(page) {
     const linked = currentListing().group;
     if (linked && !shown.some(({ id }) => id === linked))
       return [missingGroup(page, range, linked), ...(shown.length ? [list] : [])];
+    if (!shown.length && result.lagging) return incompleteNotice(result);
     if (!shown.length)
       return [
         notice("empty", "No error groups in this time range", h("p", {}, "Try a wider range.")),
@@ -105,7 +109,9 @@ export function show(page) {
   const reload = async (refreshing) => {
     const current = readView(page.url.searchParams);
     const result = await getAnalysis("errors", current, refreshing.signal, service);
-    return contentUpdate(content, summarise(result.groups) !== summarise(shown), () => {
+    const hasChanged =
+      summarise(result.groups) !== summarise(shown) || result.lagging !== isLagging;
+    return contentUpdate(content, hasChanged, () => {
       range = current;
       return draw(result);
     });
@@ -189,11 +195,6 @@ function entry(page, range, group, isOpen, onStatus) {
   const fact = (term, value, title) =>
     h("span", { class: "error-fact", title }, h("small", {}, term), value);
   const status = h("span", {}, statusMark(group));
-  const evidence = [
-    group.operation && untrustedName(group.operation),
-    group.operation && group.message && " – ",
-    group.message && untrustedText(group.message),
-  ];
   const summary = h(
     "summary",
     {},
@@ -207,8 +208,14 @@ function entry(page, range, group, isOpen, onStatus) {
       impactMark(group),
       " ",
       usersMark(group),
-      h("span", { class: "evidence clamped" }, ...evidence),
+      h(
+        "span",
+        { class: "evidence clamped" },
+        untrustedText(group.message, "", "No message was recorded"),
+      ),
       sourceLine(group),
+      group.operation &&
+        h("span", { class: "error-operation" }, "in ", untrustedName(group.operation)),
     ),
     fact(group.impact === "logged" ? "Records" : "Traces", countText(group)),
     sparkline(

@@ -1,5 +1,5 @@
 // @ts-check
-// Error groups: the parts that the Overview and the Errors view share.
+// Error groups: the parts that the Overview, a service and the Errors view share.
 
 /** @import { ErrorGroup, ErrorGroups, Incident } from "../../responses.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
@@ -80,27 +80,26 @@ export function statusMark({ status = "open" }) {
 
 /**
  * @param {ErrorGroups} result
- * @returns {HTMLElement[]} A notice if the search for groups reached its limits.
+ * @returns {HTMLElement[]} A notice if the analysis lags, or if the search for groups reached its limits.
  */
-export function incompleteNotice({ complete, analysedTraces }) {
-  return complete
-    ? []
-    : [
-        h(
-          "p",
-          { class: "hint" },
-          `The search stopped after ${plural(analysedTraces, "trace")}; older errors may be missing. Narrow the time range.`,
-        ),
-      ];
+export function incompleteNotice({ complete, lagging, analysedTraces }) {
+  if (complete) return [];
+  const text = lagging
+    ? "The newest or imported traces are still being analysed, so errors may be missing."
+    : `The search stopped after ${plural(analysedTraces, "trace")}; older errors may be missing. Narrow the time range.`;
+  return [h("p", { class: "hint" }, text)];
 }
 
 /**
- * Render the Overview's list of unresolved groups. The symptoms of incidents are only counted, as are background errors if there are others.
+ * Render a short list of unresolved groups. The symptoms of incidents are only counted, as are background errors if there are others.
  *
  * @param {ErrorGroups & {incidents?: Incident[]}} result
  * @param {TimeRange} range
+ * @param {string} [service] The one to which the result is limited.
  */
-export function drawErrorSummary(result, range) {
+export function drawErrorSummary(result, range, service, maxListed = MAX_LISTED) {
+  if (result.lagging && !result.groups.length) return incompleteNotice(result);
+  const params = { service, ...viewParams(range) };
   const groups = result.groups.filter(({ status = "open" }) =>
     FILTERS.unresolved.statuses.includes(status),
   );
@@ -115,14 +114,14 @@ export function drawErrorSummary(result, range) {
     ];
   const own = groups.filter((group) => !isSymptom(group, result.incidents ?? []));
   const foreground = own.filter(({ impact }) => impact !== "background");
-  const listed = (foreground.length ? foreground : own).slice(0, MAX_LISTED);
+  const listed = (foreground.length ? foreground : own).slice(0, maxListed);
   const items = listed.map((group) =>
     h(
       "li",
       { "data-testid": "error-group" },
       h(
         "a",
-        { href: buildUrl("/errors", { group: group.id, ...viewParams(range) }), "data-nav": true },
+        { href: buildUrl("/errors", { group: group.id, ...params }), "data-nav": true },
         untrustedText(group.title, "main"),
       ),
       group.message && h("div", { class: "evidence clamped" }, untrustedText(group.message)),
@@ -148,7 +147,7 @@ export function drawErrorSummary(result, range) {
   const more = h(
     "p",
     { class: "hint" },
-    h("a", { href: buildUrl("/errors", viewParams(range)), "data-nav": true }, label),
+    h("a", { href: buildUrl("/errors", params), "data-nav": true }, label),
   );
   return [
     h("ul", { class: "entries" }, ...items),

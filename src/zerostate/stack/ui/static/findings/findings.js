@@ -135,6 +135,7 @@ function entry({
   precision = "exact",
 }) {
   const noun = operation === OUTSIDE_REQUESTS ? "occurrence" : "request";
+  const share = `${number(affected ?? 0)} of ${number(analysed)} in the sample`;
   const addedNs = Number(criticalPathNano);
   const href = buildUrl(`/trace/${traceId}`, { span: spanIds[0] });
   return h(
@@ -153,9 +154,12 @@ function entry({
       untrustedText(service),
       untrustedName(operation),
       addedNs > 0 && h("span", {}, `+${duration(addedNs)} on the critical path`),
-      count !== undefined && h("span", {}, PREFIXES[precision] + plural(count, noun)),
       affected !== undefined &&
-        h("span", {}, `${number(affected)} of ${number(analysed)} analysed`),
+        h(
+          "span",
+          {},
+          count === undefined ? share : `${PREFIXES[precision]}${plural(count, noun)} (${share})`,
+        ),
     ),
   );
 }

@@ -10,6 +10,7 @@ import { rangePicker } from "../base/timerange.js";
 import { readView } from "../services/urls.js";
 import { holdSections } from "./holds.js";
 import { getIncidents, incidentNotice, incidentRow } from "./list.js";
+import { byFault } from "./model.js";
 
 /** @param {Page} page */
 export async function show(page) {
@@ -50,11 +51,7 @@ function draw({ incidents, holds = [], notice, state }) {
   const hasEnvironment =
     new Set([...incidents, ...holds].map(({ environment }) => environment)).size > 1;
   // The API lists ongoing incidents first and then the newest, so each group starts with its latest.
-  const groups = [
-    ...Map.groupBy(incidents, ({ environment, causes, symptom }) =>
-      JSON.stringify([environment, causes[0].name, symptom]),
-    ).values(),
-  ];
+  const groups = byFault(incidents);
   /** @type {(title: string, isOngoing: boolean) => HTMLElement[]} */
   const section = (title, isOngoing) => {
     const rows = groups

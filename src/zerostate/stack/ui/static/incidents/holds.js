@@ -7,11 +7,26 @@ import { escapeName, plural } from "../base/format.js";
 import { card } from "../base/page.js";
 import { clockPeriod, periodText, timeOf, withheldText } from "./model.js";
 
-const EXPLANATION =
-  "A change is on hold, and is not notified, while it has a harmless explanation.";
+const EXPLANATION = "These changes may be harmless, so they are not notified as incidents yet.";
 
 /**
- * Render the active holds below a list of incidents, folded because they need no action.
+ * Name what is on hold. A service that has stopped is never described as a mere change.
+ *
+ * @param {Hold[]} holds
+ */
+export function holdsText(holds) {
+  const stops = holds.filter(({ symptom, operation }) => symptom === "silent" && !operation);
+  const services = new Set(stops.map(({ environment, service }) => `${environment}\n${service}`));
+  const others = holds.length - stops.length;
+  const parts = [
+    services.size && `${plural(services.size, "service")} without recorded requests`,
+    others && plural(others, services.size ? "other change" : "change"),
+  ];
+  return `On hold: ${parts.filter(Boolean).join(" and ")}`;
+}
+
+/**
+ * Render the active holds below a list of incidents, folded because they may need no action.
  *
  * @param {Hold[]} holds
  * @param {boolean} hasEnvironment Whether to name the environment of each hold.
@@ -23,7 +38,7 @@ export function holdSummary(holds, hasEnvironment) {
     h(
       "details",
       { class: "hold-summary" },
-      h("summary", {}, `${plural(active.length, "change")} with a harmless explanation`),
+      h("summary", {}, holdsText(active)),
       holdList(active, hasEnvironment),
     ),
   ];
@@ -106,7 +121,7 @@ function holdRow(hold, hasEnvironment) {
       {},
       hasEnvironment && environment && untrustedText(environment, "mark quiet"),
       h("bdi", { class: "hold-subject" }, escapeName(title)),
-      active && h("span", { class: "mark quiet" }, `tolerated until ${timeOf(untilUnixNano)}`),
+      active && h("span", { class: "mark quiet" }, `on hold until ${timeOf(untilUnixNano)}`),
       incident &&
         h(
           "a",

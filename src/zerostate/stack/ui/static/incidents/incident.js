@@ -253,7 +253,7 @@ function headline(incident) {
  */
 function signalCard(page, incident) {
   const { series } = incident;
-  const [label, format] = signalOf(series);
+  const [label, format] = signalOf(series, incident.symptom);
   if (series.values.every((value) => value === null)) return h("div");
   const { timesS, endS, skipped } = axisOf(incident);
   const shownRange = {

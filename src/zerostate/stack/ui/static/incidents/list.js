@@ -144,7 +144,14 @@ export function minorMark({ minor }) {
 
 /** @param {Incident} incident */
 function impactMark(incident) {
-  const { affectedRequests, failedRequests, estimated, effect, series } = incident;
+  const {
+    affectedRequests,
+    failedRequests,
+    estimated,
+    effect,
+    series,
+    outcome = "failed",
+  } = incident;
   const others = affectedRequests - failedRequests;
   const state =
     series.signal === "queue_wait"
@@ -155,7 +162,7 @@ function impactMark(incident) {
           ? "more affected"
           : "affected";
   const parts = [
-    failedRequests && `${number(failedRequests)} failed`,
+    failedRequests && `${number(failedRequests)} ${outcome}`,
     others && `${number(others)} ${state}`,
   ].filter(Boolean);
   return (

@@ -94,7 +94,8 @@ export function clockTime(atMs, todayMs = Date.now()) {
   const [[day, time], [today]] = [atMs, todayMs].map((ms) =>
     dateMinute(BigInt(Math.round(ms)) * 1_000_000n).split(" "),
   );
-  return day === today ? time : `${day.slice(5)} ${time}`;
+  const date = new Date(atMs).toLocaleDateString("en-US", { month: "short", day: "numeric" });
+  return day === today ? time : `${date} ${time}`;
 }
 
 /** @param {string} unixNano */
@@ -181,12 +182,32 @@ export const severityOf = ({ failedRequests, effect, symptom }) =>
     : "warn";
 
 /**
+ * Group the incidents that are known to be occurrences of one fault: those with the same cause,
+ * symptom and reasons. An incident without a reason may be any fault, so it stays alone.
+ *
+ * @param {Incident[]} incidents
+ */
+export function byFault(incidents) {
+  const groups = Map.groupBy(incidents, (incident) => {
+    const { environment, causes, symptom, mechanism, minor, reasons = [], brief } = incident;
+    // A version or an instance only says where a fault is.
+    const places = (brief?.where ?? []).filter(({ reason }) => reason !== undefined);
+    if (reasons.length <= places.length) return incident;
+    const texts = reasons.map(({ text }) => text).sort();
+    return JSON.stringify([environment, causes[0].name, symptom, mechanism?.kind, minor, texts]);
+  });
+  return [...groups.values()];
+}
+
+/**
  * @param {Incident["series"]} series
+ * @param {string} [symptom]
  * @returns {[string, (value: number) => string]} The name and format of the signal.
  */
-export function signalOf({ signal, unit }) {
+export function signalOf({ signal, unit }, symptom) {
   if (unit === "seconds") return [SIGNALS[signal] ?? "Duration", (value) => duration(value * 1e9)];
-  if (unit === "failure_ratio") return ["Failures", formatRatio];
+  if (unit === "failure_ratio")
+    return [symptom === "rejecting" ? "Rejections" : "Failures", formatRatio];
   return unit === "requests_per_second"
     ? [RATES[signal] ?? "Request rate", rate]
     : ["Calls per request", (value) => String(Number(value.toPrecision(3)))];
@@ -326,7 +347,7 @@ export function markdownOf(incident, changes, base) {
       "Affected operations",
       operations.map((each) =>
         text(
-          `${each.service} ${readableName(each.operation)}: ${count(each.affected)} of ${count(each.requests)} ${countedAs(each).toLowerCase()} affected, ${count(each.failed)} failed`,
+          `${each.service} ${readableName(each.operation)}: ${count(each.affected)} of ${count(each.requests)} ${countedAs(each).toLowerCase()} affected, ${count(each.failed)} ${incident.outcome ?? "failed"}`,
         ),
       ),
     ),

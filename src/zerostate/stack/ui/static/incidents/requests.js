@@ -23,6 +23,9 @@ const MIN_SCORE = 0.2;
 /** @param {Incident} incident A request starts shortly before the step in which it suffers. */
 const during = (incident) => rangeAround(incident, 1000);
 
+/** The other rows of each part are shown on request, so that the example traces stay within reach. */
+const MAX_UNFOLDED = 4;
+
 /** What each part of the table counts, in the order of the parts. */
 const PARTS = {
   "User requests": "each counted once; unaffected operations are omitted",
@@ -65,10 +68,15 @@ function operationRow(row, isEstimate) {
 }
 
 /** @param {Incident} incident */
-export function operationCard({ operations, omittedOperations, estimated }) {
+export function operationCard({ operations, omittedOperations, estimated, outcome = "failed" }) {
   if (!operations.length) return h("div");
+  /** @type {HTMLElement[]} */
+  const folded = [];
   const parts = Object.entries(PARTS).map(([title, meaning]) => {
-    const rows = operations.filter((row) => countedAs(row) === title);
+    const rows = operations
+      .filter((row) => countedAs(row) === title)
+      .map((row) => operationRow(row, estimated));
+    folded.push(...rows.slice(MAX_UNFOLDED));
     const heading = h(
       "th",
       { scope: "rowgroup", colspan: 3 },
@@ -76,13 +84,17 @@ export function operationCard({ operations, omittedOperations, estimated }) {
       " ",
       h("span", { class: "hint" }, meaning),
     );
-    return (
-      rows.length > 0 &&
-      h("tbody", {}, h("tr", {}, heading), ...rows.map((row) => operationRow(row, estimated)))
-    );
+    return rows.length > 0 && h("tbody", {}, h("tr", {}, heading), ...rows);
   });
-  const heads = ["Operation", "Affected", "Failed"].map((title, at) =>
-    h("th", { scope: "col", class: at > 0 && "n" }, title),
+  for (const row of folded) row.hidden = true;
+  const unfold = () => {
+    for (const row of folded) row.hidden = false;
+    more.remove();
+  };
+  const label = `Show ${plural(folded.length, "more operation")}`;
+  const more = h("button", { type: "button", onclick: unfold }, label);
+  const heads = ["Operation", "Affected", outcome[0].toUpperCase() + outcome.slice(1)].map(
+    (title, at) => h("th", { scope: "col", class: at > 0 && "n" }, title),
   );
   return card(
     "Affected operations",
@@ -92,8 +104,9 @@ export function operationCard({ operations, omittedOperations, estimated }) {
       { class: "scroll incident-operations", tabindex: 0 },
       h("table", { class: "data" }, h("thead", {}, h("tr", {}, ...heads)), ...parts),
     ),
+    folded.length > 0 && more,
     omittedOperations
-      ? h("p", { class: "hint" }, `${plural(omittedOperations, "more operation")} not shown.`)
+      ? h("p", { class: "hint" }, `${plural(omittedOperations, "other operation")} not listed.`)
       : null,
     ...inexactNote(operations),
   );

@@ -6,10 +6,14 @@
 import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
+import { busyNs, periodsOf } from "../trace/self_time.js";
 
 const MAX_ROWS = 12;
 
-/** @typedef {{spans: Span[], depth: number, startNs: number, endNs: number}} Row Siblings with the same name and summary. */
+/** A narrower gap between two bars would be invisible. This also limits the bars of a row. */
+const MIN_GAP_RATIO = 0.01;
+
+/** @typedef {{spans: Span[], depth: number, timeNs: number}} Row Siblings with the same name and summary. */
 
 /**
  * Return the rows of a trace in tree order. If there are too many, the example span, its
@@ -29,12 +33,7 @@ export function waterfallRows(trace, spanId) {
         (span) => JSON.stringify([span.service, span.name, span.summary]),
       ).values(),
     ]
-      .map((spans) => ({
-        spans,
-        depth,
-        startNs: spans[0].offsetNs,
-        endNs: spans.reduce((end, span) => Math.max(end, span.offsetNs + span.durationNs), 0),
-      }))
+      .map((spans) => ({ spans, depth, timeNs: busyNs(spans) }))
       .reverse();
   const stack = merge(trace.roots, 0);
   for (let row = stack.pop(); row; row = stack.pop()) {
@@ -58,9 +57,7 @@ export function waterfallRows(trace, spanId) {
       row,
       row.spans.some((span) => span.spanId === spanId)
         ? Infinity
-        : row.endNs -
-          row.startNs +
-          (row.spans.some((span) => path.has(span)) ? trace.durationNs : 0),
+        : row.timeNs + (row.spans.some((span) => path.has(span)) ? trace.durationNs : 0),
     ]),
   );
   const kept = new Set(
@@ -77,13 +74,16 @@ export function waterfallRows(trace, spanId) {
  */
 export function waterfall(trace, { traceId, spanId }, scaleNs, colour) {
   const rows = waterfallRows(trace, spanId);
-  const originNs = Math.min(...rows.map(({ startNs }) => startNs));
-  const items = rows.map(({ spans, depth, startNs, endNs }) => {
+  const originNs = Math.min(...rows.map(({ spans }) => spans[0].offsetNs));
+  const items = rows.map(({ spans, depth, timeNs }) => {
     const example = spans.find((span) => span.spanId === spanId);
     const { service, name, summary, spanId: linked } = example ?? spans[0];
-    const bar = h("i");
-    bar.style.marginLeft = `${Math.min(99, ((startNs - originNs) / scaleNs) * 100)}%`;
-    bar.style.width = `${((endNs - startNs) / scaleNs) * 100}%`;
+    const bars = periodsOf(spans, MIN_GAP_RATIO * scaleNs).map(({ startNs, endNs }) => {
+      const bar = h("i");
+      bar.style.left = `${Math.min(99, ((startNs - originNs) / scaleNs) * 100)}%`;
+      bar.style.width = `${((endNs - startNs) / scaleNs) * 100}%`;
+      return bar;
+    });
     const label = h(
       "a",
       { href: buildUrl(`/trace/${traceId}`, { span: linked }), "data-nav": true },
@@ -98,8 +98,8 @@ export function waterfall(trace, { traceId, spanId }, scaleNs, colour) {
       "li",
       { class: colour(service), "aria-current": example && "true" },
       label,
-      h("span", {}, bar),
-      h("small", {}, duration(endNs - startNs)),
+      h("span", {}, ...bars),
+      h("small", {}, duration(timeNs)),
     );
   });
   const omitted = trace.spans.length - rows.reduce((count, { spans }) => count + spans.length, 0);

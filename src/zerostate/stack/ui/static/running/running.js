@@ -194,7 +194,7 @@ function empty(state) {
     h(
       "p",
       {},
-      "The ZeroState library reports spans that have been open for 2 seconds. Logfire's pending spans and G-Research's heartbeats are listed too. Other SDKs export a span only when it ends.",
+      "The ZeroState library reports spans that have been open for 2 seconds. Logfire and partial span processors also report open spans. Other SDKs export a span only when it ends.",
     ),
   );
 }

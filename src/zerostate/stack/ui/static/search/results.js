@@ -22,7 +22,7 @@ import {
   spanRows,
   spanTable,
 } from "./spans.js";
-import { TRACE_ORDERS, rootNs, tracePoint, traceRows } from "./traces.js";
+import { TRACE_ORDERS, rootNs, traceList, tracePoint, traceRows } from "./traces.js";
 
 /**
  * Adapter for a result type: traces or spans.
@@ -44,10 +44,7 @@ const TRACES = {
   find: findTraces,
   orders: TRACE_ORDERS,
   point: tracePoint,
-  list: () => {
-    const element = h("ol", { class: "trace-list" });
-    return { element, body: element };
-  },
+  list: traceList,
   rows: (items, _search, colour, longestNs) => traceRows(items, colour, longestNs),
   length: rootNs,
 };

@@ -13,11 +13,21 @@ import {
   titleService,
 } from "../base/trace_title.js";
 
-/** Show the total duration too if it exceeds the root span's by this factor. */
+/** The tooltip names the total duration if it exceeds the root span's by this factor. */
 const TOTAL_DURATION_FACTOR = 1.05;
 
 /** Maximum service chips per row; the rest are counted. */
-const MAX_CHIPS = 12;
+const MAX_CHIPS = 4;
+
+/** The heading of each column, by the class that places it. */
+const HEADINGS = {
+  "trace-root": "Root span",
+  chips: "Services",
+  counts: "Spans",
+  "trace-id": "Trace ID",
+  "trace-duration": "Duration",
+  "trace-start": "Started",
+};
 
 /**
  * @typedef {(service: string) => string} Colour
@@ -66,6 +76,14 @@ export function tracePoint(summary) {
   };
 }
 
+/** Render the empty list below its headings. A screen reader needs none, since each value has its unit. */
+export function traceList() {
+  const headings = Object.entries(HEADINGS).map(([name, text]) => h("span", { class: name }, text));
+  const body = h("ol");
+  const head = h("div", { class: "trace-headings", "aria-hidden": "true" }, ...headings);
+  return { element: h("div", { class: "trace-list" }, head, body), body };
+}
+
 /**
  * @param {Summary[]} summaries
  * @param {Colour} colour
@@ -92,26 +110,22 @@ function traceRow(summary, longestNs, colour) {
       ]
     : [h("span", { class: "root-name absent" }, "Root span missing")];
   const [ownNs, wholeNs] = [rootNs(summary), lengthNs(summary)];
-  const outlastsRoot = wholeNs > ownNs * TOTAL_DURATION_FACTOR;
+  const title =
+    wholeNs > ownNs * TOTAL_DURATION_FACTOR &&
+    `${duration(wholeNs)} including the work after the root span ended`;
   return h(
     "li",
     { class: "trace-row", "data-testid": "trace-row", "data-trace-id": summary.traceId },
     h("a", { class: "trace-link", href: traceUrl(summary.traceId), "data-nav": true }, ...root),
     h("span", { class: "mono trace-id" }, shortId(summary.traceId)),
-    h("span", { class: "trace-duration" }, duration(ownNs), meter(ownNs, longestNs)),
+    h("span", { class: "trace-duration", title }, duration(ownNs), meter(ownNs, longestNs)),
     h("span", { class: "trace-start", title: dateTime(start) }, startLabel(start, Date.now())),
     h("span", { class: "chips" }, ...chips(summary, colour)),
     h(
       "span",
       { class: "counts" },
-      outlastsRoot &&
-        h(
-          "span",
-          { title: "Trace duration, including work after the root span ended" },
-          `${duration(wholeNs)} total`,
-        ),
-      h("span", {}, plural(summary.spanCount, "span")),
       ...marks(summary),
+      h("span", {}, plural(summary.spanCount, "span")),
     ),
   );
 }
@@ -161,7 +175,7 @@ function chips(summary, colour) {
       ),
     );
   if (services.length > MAX_CHIPS)
-    shown.push(h("span", { class: "chip" }, `+${services.length - MAX_CHIPS} services`));
+    shown.push(h("span", { class: "chip rest" }, `+${services.length - MAX_CHIPS}`));
   return shown;
 }
 

@@ -129,6 +129,7 @@ export function comparison(page, { range, history, choose }) {
     h("nav", { class: "tabs", "aria-label": "Comparison" }, ...tabs),
     asyncSection(page, load(), ({ cause, versions, pair, spec, result, isTruncated }) => [
       pair ? versionPicker(url, versions, pair, choose) : "",
+      pair && history.versions ? versionTable(pair, history.versions, range) : "",
       cause && !result?.summary ? causeHint(cause) : "",
       spec && result
         ? differences(spec, result, conditions)
@@ -137,7 +138,6 @@ export function comparison(page, { range, history, choose }) {
             { class: "service-hint" },
             "Fewer than two versions in this time range. Versions come from the service.version resource attribute.",
           ),
-      pair && history.versions ? versionTable(pair, history.versions, range) : "",
       isTruncated && spec ? truncationHint(spec.times) : "",
     ]),
   );

@@ -1,7 +1,7 @@
 // @ts-check
 // Detail view of a service or operation.
 
-/** @import { Incidents, OperationRow } from "../../responses.js" */
+/** @import { Incidents, OperationRow, RankedFinding } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { History } from "./api.js" */
@@ -11,7 +11,9 @@ import { asyncSection, card, setTitle } from "../base/page.js";
 import { readableName } from "../base/readable_names.js";
 import { withPrefix } from "../base/prefix.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
+import { drawErrorSummary } from "../errors/groups.js";
 import { rankedFindings } from "../findings/findings.js";
+import { getAnalysis } from "../findings/refine.js";
 import { holdSummary } from "../incidents/holds.js";
 import { getIncidents, incidentList, incidentNotice } from "../incidents/list.js";
 import { runtimeMetrics } from "../metrics/runtime.js";
@@ -47,6 +49,7 @@ const TREND_POINTS = 40;
 
 /** The rest are collapsed, so that the sections below stay within reach. */
 const MAX_OPERATIONS = 10;
+const MAX_ERROR_GROUPS = 3;
 
 /** @param {string} text */
 const hint = (text) => h("p", { class: "service-hint" }, text);
@@ -86,16 +89,20 @@ export function show(page) {
   const events = found.catch(() => null);
   const measured = getHistory(scope, steps, page.signal);
   const details = h("div", { class: "service-part" });
+  // A link to a comparison must open with it, however long the rest of the page is.
+  const linked = params.has("compare") ? h("div", { class: "service-part" }) : null;
   /** @param {History} metrics */
   const draw = (metrics) => {
     filters.prepend(...environmentPicker(page, metrics.environments ?? []));
-    const { charts, analysis } = drawDetails(page, scope, range, metrics, events);
+    const { charts, analysis, distribution } = drawDetails(page, scope, range, metrics, events);
     details.replaceChildren(...analysis);
+    if (distribution) (linked ?? details).append(distribution);
     if (isOperation) details.after(relatedOperations(page, metrics.condition ?? "", range));
     return metrics.incomplete ? [hint(INCOMPLETE_HINT), ...charts] : charts;
   };
   page.view.replaceChildren(
     head(page, scope, range, filters),
+    linked ?? "",
     asyncSection(page, measured, draw, "service-part"),
   );
   if (isOperation) {
@@ -109,11 +116,13 @@ export function show(page) {
     { class: "service-part" },
     queriesCard(page, range, { service: scope.service }, gaps),
   );
+  const findings = rankedFindings(page, range, scope.service);
   page.view.append(
+    problems(page, scope, range, found, findings.all),
     endpoints,
     gapNote(page, ofKinds(gaps, "server_spans", "routes")),
     queries,
-    diagnosis(page, scope, range, found),
+    h("div", { class: "service-diagnosis" }, card("Findings", null, findings.element)),
     gapCard(page, gaps),
     details,
     others,
@@ -220,11 +229,17 @@ function drawDetails(page, scope, range, metrics, events) {
     samplingNotice(page.signal),
     historyCharts(page, metrics.steps, metrics, events),
   ];
-  const analysis = [
-    runtimeMetrics(page, scope.service, range, metrics.steps),
-    h("section", { class: "card" }, h("h2", {}, "Latency distribution"), heat.element, why),
-  ];
-  return { charts, analysis };
+  return {
+    charts,
+    analysis: [runtimeMetrics(page, scope.service, range, metrics.steps)],
+    distribution: h(
+      "section",
+      { class: "card" },
+      h("h2", {}, "Latency distribution"),
+      heat.element,
+      why,
+    ),
+  };
 }
 
 /**
@@ -294,25 +309,30 @@ function summaryStats(scope, range, metrics) {
 }
 
 /**
+ * Render the incidents and the error groups of a service.
+ *
  * @param {Page} page
  * @param {Scope} scope
  * @param {TimeRange} range
  * @param {Promise<Incidents>} found
+ * @param {Promise<RankedFinding[]>} findings
  */
-function diagnosis(page, { service }, range, found) {
-  const errors = h(
+function problems(page, { service }, range, found, findings) {
+  const allErrors = h(
     "a",
     { href: buildUrl("/errors", { service, ...viewParams(range) }), "data-nav": true },
-    "Error groups",
+    "View all",
   );
-  const findings = rankedFindings(page, range, service);
+  const errors = asyncSection(page, getAnalysis("errors", range, page.signal, service), (result) =>
+    drawErrorSummary(result, range, service, MAX_ERROR_GROUPS),
+  );
   /** @param {Incidents} result */
   const draw = ({ incidents, holds = [], state, notice: text }) => [
     ...incidentNotice(text),
     ...(incidents.length
       ? incidentList(
           incidents,
-          findings.all,
+          findings,
           new Set(incidents.map(({ environment }) => environment)).size > 1,
         )
       : []),
@@ -323,9 +343,9 @@ function diagnosis(page, { service }, range, found) {
   ];
   return h(
     "div",
-    { class: "service-diagnosis" },
+    { class: "service-diagnosis cards" },
     card("Incidents", null, asyncSection(page, found, draw)),
-    card("Findings", errors, findings.element),
+    card("Errors", allErrors, errors),
   );
 }
 

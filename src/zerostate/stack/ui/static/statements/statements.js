@@ -8,17 +8,21 @@ import { getJson } from "../base/api.js";
 import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, escapeName, number, plural } from "../base/format.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
+import { withPrefix } from "../base/prefix.js";
 import { buildUrl, rangePicker } from "../base/timerange.js";
 import { environmentPicker } from "../services/environment.js";
 import { formatRatio } from "../services/format.js";
 import { gapNote, getGaps, ofKinds } from "../services/gaps.js";
 import { sortedTable } from "../services/table.js";
 import { trend } from "../services/tables.js";
-import { readView, viewParams } from "../services/urls.js";
+import { readView, viewParams, withParams } from "../services/urls.js";
 
 const MAX_IN_CARD = 5;
 
-/** @typedef {{service?: string, database?: string}} Filter */
+/** The filter is applied once typing pauses for this long. */
+const TYPING_PAUSE_MS = 250;
+
+/** @typedef {{service?: string, database?: string, words?: string}} Filter */
 
 /** @param {Page} page */
 export function show(page) {
@@ -28,6 +32,42 @@ export function show(page) {
   const filter = { service: params.get("service") ?? "", database: params.get("database") ?? "" };
   const subject = Object.values(filter).filter(Boolean).join(" in ");
   const filters = rangePicker(page, range);
+  const input = h("input", {
+    type: "search",
+    class: "statement-filter",
+    value: params.get("words") ?? "",
+    placeholder: "Filter by statement or database",
+    "aria-label": "Filter queries",
+  });
+  /** @type {Promise<Gap[]> | undefined} */
+  let gaps;
+  const load = () => {
+    const { value: words } = input;
+    return asyncSection(page, getQueries(page, range, { ...filter, words }), (result) => {
+      if (!gaps) filters.prepend(...environmentPicker(page, result.environments));
+      gaps ??= filter.database
+        ? Promise.resolve([])
+        : getGaps(page, range, filter.service, [gapKind(result)]);
+      const content =
+        words.trim() && !result.queries.length
+          ? h("p", { class: "nothing" }, "No statement matches the filter.")
+          : ranking(page, result, result.queries, gaps);
+      return [h("section", { class: "card" }, content)];
+    });
+  };
+  const results = h("div", {}, load());
+  let timer = 0;
+  input.addEventListener("input", () => {
+    const url = withParams(new URL(location.href), { words: input.value });
+    history.replaceState(history.state, "", withPrefix(url));
+    // The pickers build their links from this URL.
+    page.url.search = location.search;
+    clearTimeout(timer);
+    timer = setTimeout(
+      () => page.signal.aborted || results.replaceChildren(load()),
+      TYPING_PAUSE_MS,
+    );
+  });
   page.view.replaceChildren(
     h(
       "div",
@@ -35,13 +75,8 @@ export function show(page) {
       h("h1", {}, "Queries", ...(subject ? [" of ", untrustedText(subject)] : [])),
       filters,
     ),
-    asyncSection(page, getQueries(page, range, filter), (result) => {
-      filters.prepend(...environmentPicker(page, result.environments));
-      const gaps = filter.database
-        ? Promise.resolve([])
-        : getGaps(page, range, filter.service, [gapKind(result)]);
-      return [h("section", { class: "card" }, ranking(page, result, result.queries, gaps))];
-    }),
+    input,
+    results,
   );
 }
 
@@ -81,7 +116,8 @@ const getQueries = (page, { startMs, endMs, environment }, filter) =>
   );
 
 /** @param {RankedQueries} result */
-const gapKind = ({ queries }) => (queries.length ? "statements" : "queries");
+const gapKind = ({ queries, totalNano }) =>
+  queries.length || totalNano ? "statements" : "queries";
 
 /**
  * @param {Page} page
@@ -117,6 +153,12 @@ function ranking(page, { queryCount, totalNano, estimated, complete }, rows, gap
     rows,
     columns: [
       { key: "statement", title: "Statement", cell: statement },
+      {
+        key: "database",
+        title: "Database",
+        by: ({ database }) => database,
+        cell: databaseName,
+      },
       figure(
         "total",
         "Total time",
@@ -153,16 +195,15 @@ function ranking(page, { queryCount, totalNano, estimated, complete }, rows, gap
   );
 }
 
+/** @param {RankedQuery} query Its database may be a URL, whose scheme is the system. */
+function databaseName({ database }) {
+  const [system, ...rest] = database.split("://");
+  const address = rest.length > 0 && untrustedText(rest.join("://"), "statement-address");
+  return h("span", {}, untrustedText(system), " ", address);
+}
+
 /** @param {RankedQuery} query */
-function statement({
-  statement: text,
-  database,
-  endpoints,
-  endpointCount,
-  locations,
-  traceId,
-  spanId,
-}) {
+function statement({ statement: text, endpoints, endpointCount, locations, traceId, spanId }) {
   /** @param {QueryEndpoint} endpoint */
   const name = ({ service, operation }) => [
     untrustedText(service),
@@ -201,7 +242,7 @@ function statement({
       ...locations.map(({ location, calls }) =>
         h("p", {}, untrustedText(location, "mono"), `: ${plural(calls, "call")}`),
       ),
-      h("p", {}, untrustedText(database), ": ", h("bdi", { class: "mono" }, escapeName(text))),
+      h("p", {}, h("bdi", { class: "mono" }, escapeName(text))),
     ),
   );
 }

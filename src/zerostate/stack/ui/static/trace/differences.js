@@ -7,6 +7,9 @@
 /** Relative changes below this threshold are treated as noise. */
 const MIN_CHANGE = 0.1;
 
+/** So are changes below this share of the longer trace, however short their operation is. */
+const MIN_TRACE_SHARE = 0.01;
+
 /**
  * @typedef {"new" | "gone" | "slower" | "faster" | "alike"} Change
  *
@@ -29,10 +32,13 @@ const MIN_CHANGE = 0.1;
 export function differencesOf(current, baseline) {
   /** @type {Difference[]} */
   const differences = [];
-  const stack = childDifferences(current, baseline);
+  const roots = [...current.children.values(), ...baseline.children.values()];
+  const longestNs = roots.reduce((max, { durationNs }) => Math.max(max, durationNs), 0);
+  const noiseNs = MIN_TRACE_SHARE * longestNs;
+  const stack = childDifferences(current, baseline, noiseNs);
   for (let next = stack.pop(); next; next = stack.pop()) {
     differences.push(next);
-    stack.push(...childDifferences(next.current, next.baseline));
+    stack.push(...childDifferences(next.current, next.baseline, noiseNs));
   }
   return differences;
 }
@@ -40,21 +46,23 @@ export function differencesOf(current, baseline) {
 /**
  * @param {Operation | undefined} current
  * @param {Operation | undefined} baseline
+ * @param {number} noiseNs
  * @returns {Difference[]} Sorted by absolute difference, ascending.
  */
-function childDifferences(current, baseline) {
+function childDifferences(current, baseline, noiseNs) {
   const [own, others] = [current?.children ?? new Map(), baseline?.children ?? new Map()];
   return [...new Set([...own.keys(), ...others.keys()])]
-    .map((key) => difference(own.get(key), others.get(key)))
+    .map((key) => difference(own.get(key), others.get(key), noiseNs))
     .sort((a, b) => Math.abs(a.deltaNs) - Math.abs(b.deltaNs));
 }
 
 /**
  * @param {Operation | undefined} current
  * @param {Operation | undefined} baseline At least one of `current` and `baseline` is defined.
+ * @param {number} noiseNs
  * @returns {Difference}
  */
-function difference(current, baseline) {
+function difference(current, baseline, noiseNs) {
   const { name, service, depth } = /** @type {Operation} */ (current ?? baseline);
   const deltaNs = (current?.durationNs ?? 0) - (baseline?.durationNs ?? 0);
   const selfDeltaNs = (current?.selfNs ?? 0) - (baseline?.selfNs ?? 0);
@@ -66,21 +74,22 @@ function difference(current, baseline) {
     baseline,
     deltaNs,
     selfDeltaNs,
-    change: changeOf(current, baseline),
+    change: changeOf(current, baseline, noiseNs),
   };
 }
 
 /**
  * @param {Operation | undefined} current
  * @param {Operation | undefined} baseline
+ * @param {number} noiseNs
  * @returns {Change}
  */
-function changeOf(current, baseline) {
+function changeOf(current, baseline, noiseNs) {
   if (!baseline) return "new";
   if (!current) return "gone";
   const deltaNs = current.durationNs - baseline.durationNs;
-  if (Math.abs(deltaNs) <= MIN_CHANGE * Math.max(current.durationNs, baseline.durationNs))
-    return "alike";
+  const longerNs = Math.max(current.durationNs, baseline.durationNs);
+  if (Math.abs(deltaNs) <= Math.max(noiseNs, MIN_CHANGE * longerNs)) return "alike";
   return deltaNs > 0 ? "slower" : "faster";
 }
 

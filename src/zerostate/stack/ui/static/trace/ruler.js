@@ -5,9 +5,6 @@
 import { h } from "../base/dom.js";
 import { moved, rulerTicks, scaled } from "./zoom.js";
 
-/** Beyond this fraction of the ruler, a label precedes its tick, so that it is not clipped. */
-const LAST_LABEL = 0.88;
-
 /** Zoom factor per mouse wheel notch. */
 const WHEEL_FACTOR = 1.25;
 
@@ -28,7 +25,7 @@ export class Ruler {
     const { ticks, step } = rulerTicks(viewport, durationNs);
     this.#ticks.replaceChildren(
       ...ticks.map(({ at, label }) => {
-        const tick = h("span", { class: at > LAST_LABEL ? "tick end" : "tick" }, label);
+        const tick = h("span", { class: "tick" }, label);
         tick.style.setProperty("--at", String(at));
         return tick;
       }),

@@ -10,12 +10,10 @@ import { readableName } from "../base/readable_names.js";
 import { lengthNs } from "./critical_path.js";
 import { hasOnlyDuplicates } from "./folds.js";
 import { queueWaitNs } from "./model.js";
+import { busyNs } from "./self_time.js";
 
 /** Indentation stops at this depth so that names stay legible. */
 const MAX_INDENT = 40;
-
-/** Indentation per level; must match trace.css. */
-const LEVEL_PX = 15;
 
 /** Margin at both ends of a track; must match trace.css. */
 const MARGIN_PX = 12;
@@ -95,7 +93,7 @@ export class SpanRow {
       spanId: span.spanId,
       spanName: span.name,
     });
-    this.#indent.style.width = `${Math.min(span.depth, MAX_INDENT) * LEVEL_PX}px`;
+    this.#indent.style.width = `calc(${Math.min(span.depth, MAX_INDENT)} * var(--level))`;
     this.#toggle.classList.toggle("leaf", !span.children.length);
     writeName(this.#name, span.name);
     write(this.#count, span.isFold ? `${number(span.children.length)} ×` : "");
@@ -228,8 +226,8 @@ export function elapsedText({ state, durationNs }) {
 }
 
 /** @param {Span} fold */
-function foldText({ children, durationNs }) {
-  return `${duration(durationNs)}, max ${duration(children.reduce((max, span) => Math.max(max, span.durationNs), 0))} each`;
+function foldText({ children }) {
+  return `${duration(busyNs(children))}, max ${duration(children.reduce((max, span) => Math.max(max, span.durationNs), 0))} each`;
 }
 
 /** @param {MissingParent} node */
