@@ -332,4 +332,4 @@ def _unpaid_amounts(
     price = receipt.receipt.price
     so_far = [state.update for state in _states_of(receipt.receipt.task_id, evidence)]
     paid = max((update.amount for update in so_far), default=0)
-    yield f"signed states pay {paid} of the price of {price}"
+    yield f"the price is {price}, but the signed payments add up to {paid}"

@@ -128,7 +128,7 @@ def test_streamed_payment_without_receipt_hash_is_unpaid(recording):
     result = partly.verify().result
 
     assert result.verdict == "unpaid"
-    assert any("signed states pay 9" in reason for reason in result.reasons)
+    assert any("payments add up to 9" in reason for reason in result.reasons)
 
 
 def test_streamed_payment_with_inconsistent_amounts_conflicts(recording):

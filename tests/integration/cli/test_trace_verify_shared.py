@@ -120,7 +120,7 @@ def test_entry_with_other_task_id_does_not_pay_for_task(recording):
     assert result.verdict == "differs"
     assert result.payment is None
     assert any("for another task" in reason for reason in result.reasons)
-    assert any("signed states pay 0" in reason for reason in result.reasons)
+    assert any("payments add up to 0" in reason for reason in result.reasons)
 
 
 def test_extra_state_for_unrelated_tasks_differs(recording):

@@ -122,7 +122,7 @@ class TraceTools:
     ) -> str:
         """List the services that send traces, with their endpoints and other spans.
 
-        Each operation has its calls per second, error rate, and median and 95th
+        Each operation has its rate of calls, error rate, and median and 95th
         percentile latency. since: lookback period, such as 15m or 7d.
         service, environment: empty for all.
         """

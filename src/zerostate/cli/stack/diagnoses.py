@@ -36,7 +36,7 @@ async def fetch_findings(
 
 
 def _affected(finding: RankedFinding) -> str:
-    share = f"{finding['affected']:,} of {finding['analysed']:,} analysed"
+    share = f"{finding['affected']:,} of {finding['analysed']:,} in the sample"
     if "count" not in finding:
         return share
     mark = PRECISION.get(finding.get("precision", ""), "")

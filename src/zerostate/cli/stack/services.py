@@ -14,7 +14,7 @@ from zerostate.cli.output import print_json, print_notes, print_text
 from zerostate.cli.query import QueryClient, open_query
 from zerostate.cli.responses import parse_response
 from zerostate.cli.stack.gaps import view_gaps
-from zerostate.cli.text import columns, display_name, number
+from zerostate.cli.text import columns, display_name, format_count, number
 from zerostate.errors import QueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Operations, RedMetrics, ServiceGraph
 from zerostate.trace_analysis.gaps.kinds import GapKind
@@ -28,7 +28,7 @@ MAX_SHOWN: Final = 20
 _MAX_RECORDED_CHARS: Final = 400
 """Enough for a route, but not for the columns of a statement."""
 
-_METRICS: Final = ("CALLS/S", "ERRORS", "REJECTED", "P50", "P95")
+_METRICS: Final = ("RATE", "ERRORS", "REJECTED", "P50", "P95")
 _OPTIONAL_COLUMNS: Final = ("REJECTED", "RECORDED NAME")
 _MAX_NAME_COLUMNS: Final = 50
 _MAX_CONCURRENT: Final = 4
@@ -68,7 +68,13 @@ class Listing:
 
 
 async def show_services(
-    service: str, *, url: str, since: str, as_json: bool, environment: str = ""
+    service: str,
+    *,
+    url: str,
+    since: str,
+    as_json: bool,
+    environment: str = "",
+    with_others: bool = False,
 ) -> int:
     """Print the operations of `service`, or of all services, and return the exit code."""
     since_s = seconds_of("--since", since)
@@ -82,7 +88,7 @@ async def show_services(
     if as_json:
         print_json(dataclasses.asdict(listing))
     elif rows := [*listing.operations, *(listing.endpoints or ())]:
-        print_text(listing_lines(listing))
+        print_text(listing_lines(listing, with_others=with_others))
         print_notes(_notes(rows, since) + sampling + gaps)
     else:
         empty = "no service has sent spans yet"
@@ -105,8 +111,11 @@ async def endpoint_gaps(query: QueryClient, params: Mapping[str, str]) -> list[s
     return await view_gaps(query, params, GapKind.SERVER_SPANS, GapKind.ROUTES)
 
 
-def listing_lines(listing: Listing) -> Iterator[str]:
-    """Yield the tables of endpoints, health checks, background work and the remaining spans."""
+def listing_lines(listing: Listing, *, with_others: bool = True) -> Iterator[str]:
+    """Yield the tables of endpoints, health checks, background work and the remaining spans.
+
+    Without `with_others`, the remaining spans are only counted, unless there is nothing else.
+    """
     if listing.endpoints is None:
         yield from lines_of(listing.operations)
         return
@@ -121,11 +130,12 @@ def listing_lines(listing: Listing) -> Iterator[str]:
             background.append(each)
         elif (each.service, operation_name(each.name), each.kind) not in listed:
             others.append(each)
+    omits_others = not with_others and bool(listing.endpoints or background)
     tables = {
         "Endpoints:": [e for e in listing.endpoints if not e.is_health_check],
         "Health checks:": [e for e in listing.endpoints if e.is_health_check],
         "Background work (spans of services without requests):": background,
-        "Other operations (spans, not requests):": others,
+        "Other operations (spans, not requests):": [] if omits_others else others,
     }
     for index, heading in enumerate(filter(tables.get, tables)):
         if index:
@@ -133,6 +143,9 @@ def listing_lines(listing: Listing) -> Iterator[str]:
         if listing.endpoints or background:
             yield heading
         yield from lines_of(tables[heading])
+    if omits_others and others:
+        yield ""
+        yield f"Not shown: {format_count(len(others), 'other operation')}; use --all."
 
 
 async def operations(
@@ -225,8 +238,16 @@ def _metric_cells(row: "Operation | ServiceCalls") -> tuple[str, ...]:
     errors = f"{row.error_ratio:.1%}" if row.error_ratio else ""
     rejected = f"{row.rejected / row.calls:8.1%}" if row.rejected else ""
     mark = "~" if row.estimated else ""
-    rate = f"{mark}{number(row.calls_per_second)}".rjust(7)
+    rate = f"{mark}{_rate(row.calls_per_second)}".rjust(8)
     return rate, errors.rjust(6), rejected, median.rjust(7), p95.rjust(7)
+
+
+def _rate(per_second: float) -> str:
+    """Format a rate in the shortest unit of time that has at least one call."""
+    for unit, length_s in (("s", 1), ("min", 60), ("h", 3_600)):
+        if per_second * length_s >= 1:
+            return f"{number(per_second * length_s)}/{unit}"
+    return f"{number(per_second * 86_400)}/day"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,6 +3,8 @@
 import time
 from dataclasses import replace
 
+import pytest
+
 import kit.stack.spans as kit
 from kit.stack import request_outcomes
 from kit.stack.cli_client import asked
@@ -104,7 +106,7 @@ def test_table_groups_and_truncates_operations():
         "b",
         "x",
         "client",
-        "1.25",
+        "1.25/s",
         "50.0%",
         *["1.5", "ms", "2", "s"],
     ]
@@ -136,6 +138,29 @@ def test_listing_leads_with_endpoints_and_separates_rejections_and_background():
     assert "outcome-poller" in background
     assert "POST /graphql" in others
     assert "GET /items" not in others
+
+
+def test_listing_only_counts_other_operations_unless_there_is_nothing_else():
+    page = Operation(service="a", name="page", kind="server", calls=1)
+    query = Operation(service="a", name="SELECT", kind="client")
+
+    *table, note = listing_lines(Listing([page, query], [page]), with_others=False)
+
+    assert "SELECT" not in "".join(table)
+    assert note == "Not shown: 1 other operation; use --all."
+    assert "SELECT" in "".join(listing_lines(Listing([query], []), with_others=False))
+
+
+@pytest.mark.parametrize(
+    ("per_second", "text"),
+    [(1_200, "1.2k/s"), (0.5, "30/min"), (0.000766, "2.76/h"), (1 / 43_200, "2/day")],
+)
+def test_rate_has_a_unit_that_suits_it(per_second, text):
+    row = Operation(
+        service="a", name="x", kind="server", calls=1, calls_per_second=per_second
+    )
+
+    assert list(lines_of([row]))[1].split()[3] == text
 
 
 def test_listing_of_stack_without_endpoints_has_only_operations():
