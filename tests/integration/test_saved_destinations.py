@@ -8,6 +8,7 @@ import stat
 import httpx
 import pytest
 
+from kit.clickhouse.process import ClickHouseProcess
 from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.page.spans import send
 from kit.processes.stack import StackProcess
@@ -123,3 +124,18 @@ def test_first_saved_destination_receives_new_errors_but_no_history(chat, tmp_pa
 
         assert chat.wait_for("FreshError").endswith(SECRET)
     assert "OldError" not in str(chat.requests)
+
+
+@pytest.mark.slow
+def test_destination_of_a_stack_with_clickhouse_is_backed_up(chat, tmp_path):
+    data, copy = tmp_path / "data", tmp_path / "copy"
+    with ClickHouseProcess(tmp_path / "clickhouse") as server:
+        env = {"ZEROSTATE_STORE": server.url("traces")}
+        with StackProcess(data, env=env) as stack:
+            url = "--url", stack.ready["ui"]
+            assert main(["alerts", "add", chat.url, "--kind", "ntfy", *url]) == 0
+            assert main(["backup", str(copy), "--data", str(data)]) == 0
+        with StackProcess(copy, env=env) as stack:
+            assert main(["alerts", "test", "--url", stack.ready["ui"]]) == 0
+
+    assert [path for path, _ in chat.requests] == ["/hooks/"] * 2

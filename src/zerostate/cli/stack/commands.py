@@ -1,5 +1,6 @@
 """Definitions of the commands that query and maintain a tracing stack."""
 
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -63,6 +64,9 @@ def services(
     service: ServiceName = "",
     *,
     calls: Annotated[bool, option("--calls", "Show calls between services.")] = False,
+    with_others: Annotated[
+        bool, option("--all", "Also list other operations, such as queries.")
+    ] = False,
     since: Since = "1h",
     environment: Environment = "",
     url: StackUrl = DEFAULT_UI_URL,
@@ -72,13 +76,11 @@ def services(
     """Show request rate, errors and latency by service.
 
     Lists the endpoints first, with rejected requests apart from errors, and then the
-    spans of background work and of other operations.
+    spans of background work.
     """
-    if calls:
-        from zerostate.cli.stack.services import show_calls as show
-    else:
-        from zerostate.cli.stack.services import show_services as show
+    from zerostate.cli.stack.services import show_calls, show_services
 
+    show = show_calls if calls else partial(show_services, with_others=with_others)
     return run_async(
         show(service, url=url, since=since, as_json=as_json, environment=environment),
         as_json=as_json,
@@ -242,15 +244,16 @@ def backup(
 ) -> int:
     """Back up a stack's data, even while it is running.
 
-    Copies traces, logs, incidents, tokens, alert and triage state, and retention
-    options. Use 'zerostate up --read-only --data DIR' to open the backup without
-    modifying it. If traces are in ClickHouse, only incidents, tokens and the alert and
-    triage state are copied.
+    Copies traces, logs, incidents, tokens, saved destinations, alert and triage state,
+    and retention options. Use 'zerostate up --read-only --data DIR' to open the backup
+    without modifying it. If traces are in ClickHouse, only the other data in the data
+    directory is copied.
 
     Exit code: 0 complete, 3 failed or incomplete. If files are damaged, the intact
     data is still copied.
     """
     from zerostate.stack.access.tokens import TOKENS_FILE
+    from zerostate.stack.alerts.saved_destinations import DESTINATIONS_FILE
     from zerostate.stack.alerts.state_backup import copy_alert_state
     from zerostate.stack.alerts.state_store import STATE_FILE_NAME
     from zerostate.stack.app.incident_backup import copy_incidents
@@ -270,6 +273,7 @@ def backup(
                 TOKENS_FILE,
                 RETENTION_FILE,
                 TRIAGE_FILE,
+                DESTINATIONS_FILE,
                 *(p.name for p in intent_files(source)),
             ),
             databases={

@@ -36,6 +36,7 @@ class AlertingService:
     Attributes:
         alerting: None while there is nothing to do, so that such a stack has no alert
             state and no periodic work.
+        problem: Why `alerting` is None although there are saved destinations.
     """
 
     def __init__(
@@ -52,8 +53,18 @@ class AlertingService:
         self._create, self._page_url = create, page_url
         self._lock, self._started = asyncio.Lock(), asyncio.Event()
         self.alerting: Alerting | None = None
-        if (watched.path or saved.path.exists()) and not saved.is_read_only:
+        self.problem = ""
+        if saved.is_read_only or not (watched.path or saved.path.exists()):
+            return
+        try:
             self.alerting = create(watched)
+        except StoreUnavailableError as error:
+            if watched.path:
+                raise
+            # Stacks with ClickHouse may share a directory, in which only one can notify.
+            self.problem = f"this stack sends no notifications: {error}"
+            _log.error("alerts: %s", self.problem)
+        else:
             self._started.set()
 
     async def run(self) -> None:
@@ -141,7 +152,7 @@ class AlertingService:
                 if alerting is not self.alerting:
                     alerting.close()
                 raise
-            self.alerting = alerting
+            self.alerting, self.problem = alerting, ""
             await alerting.reload(self.watched.merge)
             self._started.set()
             _log.warning("alerts: added the destination %s", destination.title)

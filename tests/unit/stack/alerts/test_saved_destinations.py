@@ -253,6 +253,17 @@ async def test_file_that_is_damaged_later_keeps_its_destinations_active(tmp_path
 
 
 @in_event_loop
+async def test_second_stack_in_a_directory_starts_but_does_not_notify(tmp_path):
+    async with started(tmp_path) as first:
+        await first.add(FIRST)
+        async with started(tmp_path) as second:
+            [listed] = (await second.http.get(PATH)).json()["destinations"]
+
+            assert "sends no notifications" in listed["problem"]
+            assert (await second.add(SECOND)).status_code == 503
+
+
+@in_event_loop
 async def test_number_of_destinations_is_limited(tmp_path, monkeypatch):
     monkeypatch.setattr(service_module, "MAX_DESTINATIONS", 1)
     async with started(tmp_path) as stack:

@@ -111,7 +111,7 @@ class DestinationsApi:
             "environment": destination.settings.environment,
             "waiting": 0,
             "lastDelivery": None,
-            "problem": None,
+            "problem": self._service.problem or None,
         }
         alerting = self._service.alerting
         if alerting and (channel := alerting.sender.channel_of(destination)):
