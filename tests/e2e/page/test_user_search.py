@@ -1,8 +1,11 @@
 """Browser tests of following a user: from an incident, and from the header's search box."""
 
 import re
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import httpx
 import pytest
@@ -87,6 +90,15 @@ def test_incident_lists_its_users_and_links_to_their_traces(
     accessible(phone)
     users.get_by_role("link", name=MARKUP_NAME).click()
     expect(phone.locator(".results-head")).to_contain_text("60 traces")
+
+
+def test_command_lists_the_users_of_an_incident(url: str) -> None:
+    [incident] = incidents_at(url)
+    command = [Path(sys.executable).with_name("zerostate"), "incidents", "--url", url]
+
+    for arguments in ([], [incident["id"]]):
+        output = subprocess.check_output([*command, *arguments], text=True)
+        assert "user.id, among the 50 identified: 4711 (20 affected" in output
 
 
 def test_user_id_leads_to_traces_errors_and_logs(unwatched: Page, url: str) -> None:

@@ -12,9 +12,10 @@ def affected_lines(incident: Incident) -> Iterator[str]:
     if not (affected := incident.get("affected")):
         return
     yield affected["summary"]
+    outcome = incident.get("outcome", "failed")
     for group in filter(None, (affected.get("users"), affected.get("tenants"))):
         listed = ", ".join(
-            f"{each['id']} ({each['affected']:,} affected, {each['failed']:,} failed)"
+            f"{each['id']} ({each['affected']:,} affected, {each['failed']:,} {outcome})"
             for each in group["mostAffected"][:_MAX_LISTED]
         )
         sample = ""

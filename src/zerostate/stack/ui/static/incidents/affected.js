@@ -9,14 +9,14 @@ import { buildUrl, rangeParams } from "../base/timerange.js";
 import { link } from "../home/lists.js";
 
 /** @param {Incident} incident */
-export function affectedCards({ affected }) {
+export function affectedCards({ affected, outcome = "failed" }) {
   if (!affected) return h("div", { hidden: true });
   const { users, tenants } = affected;
   return h(
     "div",
     { class: "cards" },
-    users && groupCard("user", users, affected),
-    tenants && groupCard("tenant", tenants, affected),
+    users && groupCard("user", users, affected, outcome),
+    tenants && groupCard("tenant", tenants, affected, outcome),
   );
 }
 
@@ -24,12 +24,13 @@ export function affectedCards({ affected }) {
  * @param {string} noun
  * @param {AffectedGroup} group
  * @param {Affected} affected
+ * @param {string} outcome
  */
-function groupCard(noun, group, { startUnixSeconds, endUnixSeconds }) {
+function groupCard(noun, group, { startUnixSeconds, endUnixSeconds }, outcome) {
   const { count, precision, attribute, identifiedRequests, mostAffected } = group;
   const isExact = precision === "exact";
   const range = { startMs: startUnixSeconds * 1000, endMs: endUnixSeconds * 1000, lookback: "" };
-  const heads = [attribute, "Affected", "Failed"].map((title, at) =>
+  const heads = [attribute, "Affected", outcome[0].toUpperCase() + outcome.slice(1)].map((title, at) =>
     h("th", { scope: "col", class: at > 0 && "n" }, title),
   );
   const rows = mostAffected.map(({ id, affected, failed, traces }) =>

@@ -41,7 +41,7 @@ export function relatedLinks({ signal }, search) {
   const element = h(
     "nav",
     { class: "related", "aria-label": "Related results", "aria-busy": "true" },
-    h("span", { class: "hint" }, "Also matching:"),
+    h("span", {}, "Also matching:"),
   );
   const leads = [
     failedTraces(search, signal),
