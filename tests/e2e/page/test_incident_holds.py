@@ -199,3 +199,32 @@ def test_traffic_loss_is_shown_although_its_history_fails(page: Page, url: str) 
     expect(page.locator("[aria-busy]")).to_have_count(0)
     expect(page.get_by_text("last trace")).to_have_count(0)
     expect(page.get_by_test_id("notice-error")).to_have_count(0)
+
+
+def test_incident_page_folds_operations_and_names_rejections(
+    page: Page, url: str
+) -> None:
+    row = {"service": "api", "entry": True, "affected": 2, "failed": 2, "requests": 9}
+    operations = [row | {"operation": f"GET /{name}"} for name in "abcdef"]
+    _open_incident(page, url, [], operations=operations, outcome="rejected")
+
+    table = page.locator(".incident-operations")
+    expect(table.get_by_role("columnheader").last).to_have_text("Rejected")
+    expect(table.get_by_text("GET /f")).to_be_hidden()
+    page.get_by_role("button", name="Show 2 more operations").click()
+    expect(table.get_by_text("GET /f")).to_be_visible()
+
+
+def test_errors_of_a_lagging_analysis_are_not_called_absent(
+    page: Page, url: str
+) -> None:
+    lag = {"groups": [], "analysedTraces": 0, "complete": False, "lagging": True}
+    page.route(
+        "**/api/zs/errors?*",
+        lambda route: route.fulfill(json=route.fetch().json() | lag),
+    )
+
+    for path in ("/", "/errors"):
+        page.goto(url + path)
+        expect(page.get_by_text("still being analysed")).to_be_visible()
+        expect(page.get_by_text("No error groups")).to_have_count(0)

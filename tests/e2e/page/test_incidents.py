@@ -226,7 +226,7 @@ def test_incident_links_to_the_commits(page: Page, url: str) -> None:
 
 def test_service_page_lists_incidents_below_endpoints(page: Page, url: str) -> None:
     page.goto(f"{url}/service?name=api")
-    titles = ["Endpoints", "Queries", "Incidents", "Findings"]
+    titles = ["Endpoints", "Incidents", "Errors", "Queries", "Findings"]
     for at, title in enumerate(titles):
         expect(page.get_by_role("heading", level=2).nth(at)).to_have_text(title)
     expect(page.get_by_test_id("incident").filter(has_text="api 2")).to_be_visible()

@@ -85,8 +85,8 @@ def test_service_lists_its_incidents_and_errors_before_its_queries(browser, shop
     with browser.new_page() as page:
         page.goto(f"{shop_ui}/service?name=payments")
         expect(page.get_by_test_id("error-group").first).to_contain_text("payments")
-        titles = page.locator(".card-head h2").all_inner_texts()
-        assert titles[:2] == ["Incidents", "Errors"]
+        titles = ["Endpoints", "Incidents", "Errors", "Queries"]
+        expect(page.locator(".card-head h2")).to_contain_text(titles)
 
 
 def test_queries_show_their_database_and_can_be_filtered(browser, shop_ui):

@@ -6,6 +6,7 @@ import test from "node:test";
 import { placeLabels } from "./static/base/line_labels.js";
 import { holdsText } from "./static/incidents/holds.js";
 import { byFault, clockTime, signalOf } from "./static/incidents/model.js";
+import { waterfallRows } from "./static/incidents/waterfall.js";
 
 // Every supported browser has this function, but Node 20 does not.
 Map.groupBy ??= (items, keyOf) => {
@@ -72,4 +73,11 @@ test("a label moves to the left of its line if the next line is too near", () =>
     placed(300, 320).map(({ isFlipped }) => isFlipped),
     [true, false],
   );
+});
+
+test("a row of an example trace omits the gap between its calls", () => {
+  const call = { type: "span", name: "SELECT", durationNs: 1, children: [] };
+  const roots = [0, 400].map((offsetNs) => ({ ...call, offsetNs }));
+  const [row] = waterfallRows({ roots, bySpanId: new Map(), durationNs: 401 }, "a");
+  assert.equal(row.timeNs, 2);
 });

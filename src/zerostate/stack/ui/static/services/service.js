@@ -118,9 +118,9 @@ export function show(page) {
   );
   const findings = rankedFindings(page, range, scope.service);
   page.view.append(
-    problems(page, scope, range, found, findings.all),
     endpoints,
     gapNote(page, ofKinds(gaps, "server_spans", "routes")),
+    problems(page, scope, range, found, findings.all),
     queries,
     h("div", { class: "service-diagnosis" }, card("Findings", null, findings.element)),
     gapCard(page, gaps),
