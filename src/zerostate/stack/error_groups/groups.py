@@ -106,7 +106,7 @@ def _by_group(rows: Array, causes: Sequence[Failure]) -> list[Array]:
     return np.split(rows.take(order), starts)[1:]
 
 
-def _typical(rows: Array, causes: Sequence[Failure]) -> Array:
+def _typical(rows: Array, causes: Sequence[Failure]) -> np.void:
     """Return the first of a group's rows that have its most frequent message."""
     totals = _totals(rows["cause"], rows["weight"])
     messages = {at: causes[at].origin["message"] for at in totals}
@@ -115,7 +115,7 @@ def _typical(rows: Array, causes: Sequence[Failure]) -> Array:
     for at, total in totals.items():
         weights[keys[messages[at]]] += total
     cause = max(totals, key=lambda at: weights[keys[messages[at]]])
-    row: Array = rows[np.argmax(rows["cause"] == cause)]
+    row: np.void = rows[int(np.argmax(rows["cause"] == cause))]
     return row
 
 
