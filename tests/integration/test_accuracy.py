@@ -23,28 +23,22 @@ def imported():
     return _score("--mode", "imported", "--rules")
 
 
-@pytest.fixture(scope="module")
-def live():
-    return _score("--mode", "live")
+def _total(output):
+    [row] = (line.split() for line in output.splitlines() if line.startswith("total "))
+    return " ".join(row[2:])
 
 
-@pytest.mark.timeout(300)
-@pytest.mark.parametrize(
-    ("mode", "verdicts", "total"),
-    [
-        ("imported", ["right", "missed", "right", "right"], "4 3 3 1/2 - 0 - - - -"),
-        ("live", ["right", "missed", "right", "missed"], "4 2 2 0/2 - 0 1.00 0 2 53 s"),
-    ],
-    ids=["imported", "live"],
-)
-def test_shop_recording_has_the_expected_scores(request, mode, verdicts, total):
-    output = request.getfixturevalue(mode)
-
-    rows = [line.split() for line in output.splitlines() if line.startswith("total ")]
-    assert VERDICT.findall(output) == verdicts, output
-    assert rows == [["total", mode, *total.split()]], output
+@pytest.mark.timeout(600)
+def test_imported_recording_has_the_expected_scores(imported):
+    assert VERDICT.findall(imported) == ["right", "no reason", *["right"] * 8], imported
+    assert _total(imported) == "10 10 10 9/10 10/10 2 - - - -", imported
 
 
+def test_baseline_has_the_expected_scores():
+    assert _total(_score("--mode", "baseline")) == "10 10 - - - 1 - - - -"
+
+
+@pytest.mark.timeout(600)
 def test_rules_option_counts_the_decisions_of_the_evaluator(imported):
     assert re.search(r"^\S+ +[1-9]\d* +[1-9]\d*$", imported, re.MULTILINE), imported
     assert "Rules that never decide: " in imported

@@ -1,6 +1,6 @@
 """The invariants of incidents, on recordings of real programs.
 
-`RECORDINGS` in the environment names other labels files than the shop's, as for `make accuracy`.
+`RECORDINGS` in the environment names other labels files than the committed one, as for `make accuracy`.
 """
 
 import json
@@ -15,9 +15,13 @@ import pytest
 from kit.stack.incidents import causes
 from kit.stack.perturbations import PERTURBATIONS, incidents_in, read_traces
 
-_SHOP = Path(__file__).parents[1] / "data/accuracy/shop-labels.json"
-_LABELS = [Path(each) for each in os.environ.get("RECORDINGS", "").split()] or [_SHOP]
+_COMMITTED = Path(__file__).parents[1] / "data/accuracy/ihatemoney-7-labels.json"
+_LABELS = [Path(each) for each in os.environ.get("RECORDINGS", "").split()] or [
+    _COMMITTED
+]
 _SLACK_S = 20
+_COMMITTED_FAULTS = 3
+"""Each perturbation imports the recording again, so only its beginning is used."""
 
 
 def _start_s(incident):
@@ -29,6 +33,10 @@ def _original(path):
     """Return the traces of a recording, its faults, and the incidents that report them."""
     labels = json.loads(path.read_text())
     traces = read_traces(path.parent / name for name in labels["traces"])
+    if path == _COMMITTED:
+        end_ns = labels["incidents"][_COMMITTED_FAULTS]["earliest"] * 10**9
+        traces = [each for each in traces if each[0]["startTimeUnixNano"] < end_ns]
+        del labels["incidents"][_COMMITTED_FAULTS:]
     reports = [
         incident
         for incident in incidents_in(traces)
