@@ -34,6 +34,15 @@ def test_imported_recording_has_the_expected_scores(imported):
     assert _total(imported) == "10 10 10 9/10 10/10 2 - - - -", imported
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(1_800)
+def test_live_replay_has_the_expected_scores():
+    live = _score("--mode", "live")
+
+    assert VERDICT.findall(live) == ["right", "no reason", *["right"] * 8], live
+    assert _total(live) == "10 10 10 9/10 10/10 4 1.30 1 0 66 s", live
+
+
 def test_baseline_has_the_expected_scores():
     assert _total(_score("--mode", "baseline")) == "10 10 - - - 1 - - - -"
 
