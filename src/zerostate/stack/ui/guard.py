@@ -73,6 +73,7 @@ _FORBIDDEN_REMOTE: Final = (
     "Without tokens, only clients in the stack's container may {verb}. Run the command "
     "there, for example with `docker exec`."
 )
+_FORBIDDEN_NOTIFY_HOST: Final = "Without tokens, changing destinations requires the host localhost, 127.0.0.1 or [::1]."
 _UNAUTHORIZED: Final = (
     "A token is required in the header `Authorization: Bearer TOKEN`; the CLI reads it "
     "from ZEROSTATE_TOKEN. To create one, run `zerostate token add NAME "
@@ -189,12 +190,15 @@ class AccessGuard:
             return ""
         action, verb = _LOCAL_ACTIONS[permission]
         peer = request.client.host if request.client else ""
-        is_local = is_loopback(peer) and is_loopback(host_name(request.headers["host"]))
-        if self._is_open and not is_local:
+        is_remote = not is_loopback(peer)
+        if self._is_open and is_remote:
             return _FORBIDDEN_REMOTE.format(verb=verb)
         is_proxied = any(name.startswith(_PROXY_HEADERS) for name in request.headers)
-        if is_proxied or not is_local:
+        is_notify = permission == "notify"
+        if is_proxied or (is_notify and is_remote):
             return _FORBIDDEN_PROXY.format(action=action, permission=permission)
+        if is_notify and not is_loopback(host_name(request.headers["host"])):
+            return _FORBIDDEN_NOTIFY_HOST
         return ""
 
     async def _authenticate(

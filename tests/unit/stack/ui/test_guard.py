@@ -302,6 +302,26 @@ async def test_open_guard_rejects_names_that_can_be_rebound(
         assert (await http.get("/", headers={"host": host})).status_code == status
 
 
+@pytest.mark.parametrize("host", ["0.0.0.0:16686", "[::]", "zerostate"])
+async def test_loopback_peer_of_an_open_guard_deletes_with_any_accepted_host(
+    host: str,
+) -> None:
+    async with open_client("127.0.0.1") as http:
+        http.headers["host"] = host
+        deletion = await http.post("/api/zs/delete")
+        change = await http.post("/api/zs/destinations/add", json={})
+
+    assert (deletion.status_code, change.status_code) == (200, 403)
+    assert "localhost" in change.text
+
+
+async def test_guard_on_loopback_deletes_whatever_the_address_of_its_peer() -> None:
+    guard = AccessGuard(PlainTextResponse("let in"), host="127.0.0.1")
+    transport = httpx.ASGITransport(app=guard, client=("192.0.2.1", 1))
+    async with httpx.AsyncClient(transport=transport) as http:
+        assert (await http.post("http://localhost/api/zs/delete")).status_code == 200
+
+
 async def test_open_guard_rejects_cross_origin_requests() -> None:
     async with open_client() as http:
         response = await http.get("/", headers={"origin": "https://other.example"})
