@@ -28,8 +28,8 @@ def chat():
         yield server
 
 
-def problem_of(url):
-    destination = pasted_destination(url, "slack")
+def problem_of(url, kind="slack"):
+    destination = pasted_destination(url, kind)
     [problem] = asyncio.run(send_tests([destination], "", SystemClock()))
     return problem
 
@@ -55,6 +55,16 @@ def test_failed_test_quotes_neither_the_response_nor_the_address(
     assert REPLY not in problem
     assert SECRET not in problem
     assert len(chat.requests) == 1
+
+
+@pytest.mark.parametrize("status", [401, 403])
+def test_refusal_of_ntfy_names_the_forms_of_credentials(chat, status):
+    chat.status = status
+
+    problem = problem_of(chat.url, "ntfy")
+
+    assert all(each in problem for each in ("USER:PASSWORD@", ":TOKEN@", "?auth="))
+    assert "?auth=" not in problem_of(chat.url)
 
 
 def test_failed_connection_is_explained():

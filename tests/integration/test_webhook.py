@@ -106,6 +106,24 @@ def test_chat_must_acknowledge_but_a_plain_webhook_need_not(body):
         _post(head + body, settings=chat)
 
 
+@pytest.mark.parametrize(
+    ("body", "is_permanent"),
+    [
+        ("Webhook message delivery failed with error: unknown", True),
+        ("Webhook message delivery failed with error: HTTP error 413 with", True),
+        ("Webhook message delivery failed with error: HTTP error 503 with", False),
+        ("Microsoft Teams endpoint returned HTTP error 429 with ContextId", False),
+    ],
+)
+def test_failure_that_teams_reports_as_text_is_not_a_delivery(body, is_permanent):
+    head, teams = b"HTTP/1.1 200 OK\r\n\r\n", "teams: http://{}/secret"
+
+    assert _post(head + b"1", settings=teams)
+    with pytest.raises(DeliveryError, match="200 without an ack") as caught:
+        _post(head + body.encode(), settings=teams)
+    assert caught.value.is_permanent == is_permanent
+
+
 _DONE = b"HTTP/1.1 204 Done\r\n\r\n"
 
 

@@ -12,6 +12,11 @@ from typing import Final
 
 _REVOKED: Final = "the address is incomplete, or its webhook was deleted"
 
+_NTFY_CREDENTIALS: Final = (
+    "the credentials are missing or wrong, or may not publish to this topic; put "
+    "USER:PASSWORD@ or :TOKEN@ before the host, or ?auth=VALUE after the topic"
+)
+
 _BY_STATUS: Final[dict[int, str]] = {
     HTTPStatus.UNAUTHORIZED: "the token in the address is wrong or missing",
     HTTPStatus.FORBIDDEN: "the address is revoked, or may not post to this channel",
@@ -37,7 +42,9 @@ _BY_CAUSE: Final = (
 )
 
 
-def explain_status(status: int) -> str:
+def explain_status(status: int, kind: str) -> str:
+    if kind == "ntfy" and status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+        return _NTFY_CREDENTIALS
     by_class = _BY_STATUS_CLASS.get(status // 100, "the receiver has an internal error")
     return _BY_STATUS.get(status, by_class)
 

@@ -45,6 +45,10 @@ _ABOUT_DESTINATION: Final = (
 _REASON_KEYS: Final = ("description", "message", "error")
 """The fields in which Telegram, Discord, and ntfy and Teams give their reasons."""
 
+_TEAMS_FAILURE: Final = re.compile(
+    rb'[\s"]*(Webhook message delivery failed|Microsoft Teams endpoint returned HTTP error)'
+)
+
 
 @final
 class Webhook:
@@ -76,17 +80,17 @@ class Webhook:
             raise self._failure(client.origin, reply)
 
     def _failure(self, origin: str, reply: Reply) -> DeliveryError:
-        status = reply.status
+        status = _effective_status(reply)
         is_throttled = status == HTTPStatus.TOO_MANY_REQUESTS
         is_client_error = status < HTTPStatus.INTERNAL_SERVER_ERROR
         kind = UnreachableError if status in _ABOUT_DESTINATION else DeliveryError
         remark = " without an acknowledgement" if reply.is_success else ""
         if self._destination.is_saved:
-            reason = explain_status(status)
+            reason = explain_status(status, self._destination.kind)
         else:
             reason = quotable(_reason(reply.body), self._destination)
         return kind(
-            f"{origin} returned HTTP {status}{remark}",
+            f"{origin} returned HTTP {reply.status}{remark}",
             reply.retry_after_s or (_THROTTLED_S if is_throttled else 0),
             reason=reason,
             is_permanent=is_client_error and status not in _TEMPORARY,
@@ -123,9 +127,18 @@ class Webhook:
             ) from error
 
 
+def _effective_status(reply: Reply) -> int:
+    """Return the status, or the one that Teams reports in the text of a 2xx response."""
+    is_wrapped = reply.is_success and _TEAMS_FAILURE.match(reply.body)
+    inner = re.search(rb"HTTP error ([45]\d\d)", reply.body) if is_wrapped else None
+    return int(inner[1]) if inner else reply.status
+
+
 def _denies_success(body: bytes) -> bool:
     """Recognise a proxy's sign-in page, and the errors that some chats send with HTTP 200."""
     if body.lstrip().lower().startswith((b"<!doctype html", b"<html")):
+        return True
+    if _TEAMS_FAILURE.match(body):
         return True
     try:
         value = json.loads(body)
