@@ -166,6 +166,13 @@ class Alerting:
                 async with self._evaluation_lock:
                     await self._resolve_removed_rules()
 
+    async def forget_checks(self, names: Iterable[str]) -> None:
+        """Make the next check of these topics cover only recent events."""
+        for name in names:
+            self._resumed_ns.pop(name, None)
+            if name in self.state_store.checked_ns:
+                await self._write(partial(self.state_store.forget_check, name))
+
     async def _evaluate_rules(self) -> float:
         await self.reload(self.watched.look)
         await self.unrouted.drop_obsolete()
@@ -397,6 +404,8 @@ class Alerting:
         if self.watched.rules.warnings and not self.watched.rules.destinations:
             # Once the missing secret is back, its receiver must learn of their end.
             known |= TOPICS.keys()
+        # The time in which a topic is off is not a downtime to make up for.
+        await self.forget_checks(TOPICS.keys() - known)
         now_ns = self._clock.wall_ns()
         for rule_id in self.state_store.alerts.keys() - known:
             notifications = [

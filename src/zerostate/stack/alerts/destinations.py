@@ -5,6 +5,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -86,20 +87,13 @@ class Destination:
 
     @property
     def role(self) -> str:
-        """A key that is the same when only the URL changes."""
-        return f"{self.kind} {self.settings.environment}"
+        """A key that a destination shares with those that may take over its backlog."""
+        return f"{'saved' if self.is_saved else self.kind} {self.settings.environment}"
 
     @property
     def endpoint(self) -> str:
         """The URL to which requests are sent."""
         return self.traits.endpoint(self.settings.url)
-
-    @property
-    def address(self) -> str:
-        """A secret key that is the same for different spellings of the URL."""
-        url = urlsplit(self.endpoint if self.kind == "discord" else self.settings.url)
-        port = url.port or {"http": 80, "https": 443}.get(url.scheme)
-        return f"{url.scheme} {url.hostname} {port} {url.path.rstrip('/')} {url.query}"
 
     @property
     def host(self) -> str:
@@ -110,12 +104,39 @@ class Destination:
     def title(self) -> str:
         return f"{self.name} ({origin_of(self.settings.url)})"
 
+    def is_twin_of(self, other: "Destination") -> bool:
+        """Return whether both have one address, whatever their kinds and credentials."""
+        return any(
+            _address(kind, self.settings.url) == _address(kind, other.settings.url)
+            for kind in {self.kind, other.kind}
+        )
+
+    def posts_like(self, twin: "Destination") -> bool:
+        """Return whether a twin has the same kind, and the same credentials in its URL."""
+        own, other = urlsplit(self.endpoint), urlsplit(twin.endpoint)
+        return self.kind == twin.kind and (
+            (own.username, own.password, own.query)
+            == (other.username, other.password, other.query)
+        )
+
     def payload(
         self, batch: Sequence[Notification], page_url: str, now_ns: int
     ) -> object:
         """Return the body of a request, without secrets. A webhook gets one notification."""
         batch = [masked(each) for each in batch]
         return self.traits.payload(Delivery(batch, page_url, self.settings.url, now_ns))
+
+
+@lru_cache(maxsize=8 * MAX_DESTINATIONS)  # Routing compares them for each notification.
+def _address(kind: str, url: str) -> str:
+    """Return a secret key that is the same for different spellings of `url`."""
+    parts = urlsplit(KINDS[kind].endpoint(url) if kind == "discord" else url)
+    port = parts.port or {"http": 80, "https": 443}.get(parts.scheme)
+    query = parts.query.split("&")
+    if kind == "ntfy":
+        query = [each for each in query if not each.startswith("auth=")]
+    path = parts.path.rstrip("/")
+    return f"{parts.scheme} {parts.hostname} {port} {path} {'&'.join(query)}"
 
 
 def saved_destination(kind: str, name: str, url: str) -> Destination:
@@ -133,10 +154,14 @@ def recipients(
 ) -> list[Destination]:
     """Return the destinations of a notification.
 
-    One without an environment may concern any, so it is never left without a destination.
+    One without an environment may concern any, so a rules file always has a destination
+    for it. Saved destinations do not affect the file's, and get what their twins do not.
     """
-    own = [e for e in destinations if e.settings.environment in ("", environment)]
-    return own if own or environment else list(destinations)
+    of_file = [each for each in destinations if not each.is_saved]
+    own = [each for each in of_file if each.settings.environment in ("", environment)]
+    chosen = own if own or environment else of_file
+    saved = (each for each in destinations if each.is_saved)
+    return chosen + [each for each in saved if not any(map(each.is_twin_of, chosen))]
 
 
 def read_destinations(

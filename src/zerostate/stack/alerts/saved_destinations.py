@@ -79,20 +79,28 @@ class SavedDestinations:
                 self._stamp = stamp
                 self._load()
 
+    def twin_of(self, destination: Destination) -> Destination | None:
+        return next(filter(destination.is_twin_of, self.destinations), None)
+
     def named(self, destination: Destination) -> Destination:
-        """Return `destination` with a name that no other has had."""
+        """Return `destination` with the name of its twin of that kind, or an unused one."""
+        twin = self.twin_of(destination)
+        if twin and twin.kind == destination.kind:
+            return replace(destination, name=twin.name)
         name = f"saved-{destination.kind}-{self._last_number + 1}"
         return replace(destination, name=name)
 
     def add(self, destination: Destination) -> None:
-        """Store a result of `named` durably.
+        """Store a result of `named` durably, in place of any twin.
 
         Raises:
             StoreUnavailableError: The file is damaged, or the write failed.
         """
         with self._lock:
             self.check_intact()
-            self._write((*self.destinations, destination), self._last_number + 1)
+            others = [e for e in self.destinations if not e.is_twin_of(destination)]
+            is_new = all(each.name != destination.name for each in self.destinations)
+            self._write([*others, destination], self._last_number + int(is_new))
 
     def remove(self, destination: Destination) -> None:
         """Erase a destination durably. Raises like `add`."""

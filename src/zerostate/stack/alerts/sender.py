@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
+from itertools import product
 from typing import Final, TypeAlias, final
 
 from zerostate.clock import Clock
@@ -49,6 +50,7 @@ class Sender:
         self._factory = Clients(clock)
         self._clients: dict[Channel, Client] = {}
         self._sending: dict[Channel, asyncio.Task[None]] = {}
+        self._twin_ids: dict[str, set[str]] = {}
 
     @property
     def problem(self) -> str:
@@ -57,7 +59,13 @@ class Sender:
 
     def configure(self, destinations: Iterable[Destination]) -> None:
         """Replace the destinations. Unchanged ones keep their state."""
+        before = self.channels
         self.channels = [self.channel_of(e) or self._open(e) for e in destinations]
+        # A saved destination stands in for its twin while the rules file lacks that.
+        known = [each.destination for each in {*before, *self.channels}]
+        for one, other in product(known, known):
+            if one.is_saved != other.is_saved and one.is_twin_of(other):
+                self._twin_ids.setdefault(one.id, set()).add(other.id)
 
     def wake(self) -> None:
         for channel in self.channels:
@@ -99,9 +107,7 @@ class Sender:
         if any(each.destination.id == key for each in self.channels):
             return 0  # The rules file has the same destination.
         await self._write(partial(state.forget, key))
-        dropped = [
-            n for n in numbers if self.get(n) and (n, key) not in state.deliveries
-        ]
+        dropped = [n for n in numbers if self.get(n) and not self._has_settled(key, n)]
         self.discarded += len(dropped)
         await self.settle(destination, dropped, "the destination was removed")
         if not self.absences() and (unrouted := self.unrouted()):
@@ -138,7 +144,7 @@ class Sender:
         return {
             number: each
             for number, each in list(state.notifications.items())
-            if (number, key) not in state.deliveries
+            if not self._has_settled(key, number)
             and destination in self.recipients(each)
         }
 
@@ -220,6 +226,11 @@ class Sender:
         if removed:
             await self._remove_settled()
 
+    def _has_settled(self, key: str, number: int) -> bool:
+        """Return whether the destination with this id, or a twin, has settled a notification."""
+        keys = key, *self._twin_ids.get(key, ())
+        return any((number, each) in self._state_store.deliveries for each in keys)
+
     def _settled(self, numbers: Iterable[int] | None = None) -> dict[int, Notification]:
         """Return the queued notifications that all their present recipients have settled."""
         state = self._state_store
@@ -228,7 +239,7 @@ class Sender:
             for number in (list(state.notifications) if numbers is None else numbers)
             if (each := self.get(number))
             and (own := self.recipients(each))
-            and all((number, one.id) in state.deliveries for one in own)
+            and all(self._has_settled(one.id, number) for one in own)
         }
 
     async def _remove_settled(self, numbers: Iterable[int] | None = None) -> None:
@@ -241,7 +252,7 @@ class Sender:
         obsolete = set(settled)
         for key, absence in absences.items():
             obsolete -= absence.needed(
-                {n: e for n, e in settled.items() if (n, key) not in state.deliveries}
+                {n: e for n, e in settled.items() if not self._has_settled(key, n)}
             )
         if obsolete:
             await self._write(partial(state.acknowledge, *sorted(obsolete)))

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, final
 
 from zerostate.clock import SystemClock
@@ -15,6 +16,7 @@ from zerostate.errors import (
 from zerostate.stack.alerts.alerting import Alerting
 from zerostate.stack.alerts.destinations import MAX_DESTINATIONS, Destination
 from zerostate.stack.alerts.saved_destinations import SavedDestinations
+from zerostate.stack.alerts.topics import TOPICS
 from zerostate.stack.alerts.transports.trial import send_tests
 from zerostate.stack.alerts.watched_file import WatchedRules
 
@@ -61,9 +63,7 @@ class AlertingService:
         except StoreUnavailableError as error:
             if watched.path:
                 raise
-            # Stacks with ClickHouse may share a directory, in which only one can notify.
-            self.problem = f"this stack sends no notifications: {error}"
-            _log.error("alerts: %s", self.problem)
+            self._note_problem(error)
         else:
             self._started.set()
 
@@ -87,6 +87,17 @@ class AlertingService:
             f"no saved destination has this name; saved destinations: {names}"
         )
 
+    def note_on(self, destination: Destination) -> str:
+        """Explain how a saved destination shares its address with the rules file, if it does."""
+        twins = self.watched.twins_of(destination) if destination.is_saved else []
+        if not twins:
+            return ""
+        names = ", ".join(f"{e.name} for {e.settings.environment}" for e in twins)
+        return (
+            f"The rules file has the same address ({names}), so {destination.name} "
+            "receives only the other notifications."
+        )
+
     async def test(self, destination: Destination, audit: Callable[[], None]) -> str:
         """Send a test message, and return the error or an empty string.
 
@@ -104,10 +115,13 @@ class AlertingService:
     async def add(
         self, destination: Destination, audit: Callable[[Destination], None]
     ) -> tuple[Destination, bool]:
-        """Save a destination. Return the one with its address, and whether that is new.
+        """Save a destination. Return the one with its address, and whether that changed.
+
+        It replaces a saved twin that has other credentials or another kind.
 
         Raises:
-            InvalidQueryError: The stack is read-only, or has too many destinations.
+            InvalidQueryError: The stack is read-only or has too many destinations, or
+                the rules file overrides the address with other settings.
             StoreUnavailableError: A file is damaged, or the write failed.
         """
         self._check_writable()
@@ -133,16 +147,11 @@ class AlertingService:
     ) -> tuple[Destination, bool]:
         async with self._lock:
             await asyncio.to_thread(self.saved.check_intact)
-            present = {
-                each.address: each
-                for each in (*self.saved.destinations, *self.watched.rules.destinations)
-            }
-            if twin := present.get(pasted.address):
-                return twin, False
-            if len(present) >= MAX_DESTINATIONS:
-                raise InvalidQueryError(
-                    f"the limit of {MAX_DESTINATIONS} destinations is reached; remove one"
-                )
+            if present := self._equivalent(pasted):
+                # The file may have been restored since the stack started.
+                await self._activate(self.alerting or await self._open())
+                return present, False
+            self._check_room(pasted)
             destination = self.saved.named(pasted)
             alerting = self.alerting or await self._open()
             try:
@@ -152,11 +161,41 @@ class AlertingService:
                 if alerting is not self.alerting:
                     alerting.close()
                 raise
-            self.alerting, self.problem = alerting, ""
-            await alerting.reload(self.watched.merge)
-            self._started.set()
-            _log.warning("alerts: added the destination %s", destination.title)
+            await self._activate(alerting)
+            _log.warning("alerts: saved the destination %s", destination.title)
+            if note := self.note_on(destination):
+                _log.warning("alerts: %s", note)
             return destination, True
+
+    def _equivalent(self, pasted: Destination) -> Destination | None:
+        """Return the destination that makes saving `pasted` unnecessary."""
+        twin = self.watched.override_of(pasted) or self.saved.twin_of(pasted)
+        if twin is None or twin.posts_like(pasted):
+            return twin
+        if twin.is_saved:
+            return None
+        raise InvalidQueryError(
+            f"the rules file has this address as {twin.name}, with other credentials or "
+            "another kind; change it there"
+        )
+
+    def _check_room(self, pasted: Destination) -> None:
+        of_file = [
+            each for each in self.watched.rules.destinations if not each.is_saved
+        ]
+        count = len(of_file) + len(self.saved.destinations)
+        if count >= MAX_DESTINATIONS and not self.saved.twin_of(pasted):
+            raise InvalidQueryError(
+                f"the limit of {MAX_DESTINATIONS} destinations is reached; remove one"
+            )
+
+    async def _activate(self, alerting: Alerting) -> None:
+        if alerting is not self.alerting:
+            # Nobody was to be notified until now, so there is no downtime to make up for.
+            await alerting.forget_checks(TOPICS)
+        self.alerting, self.problem = alerting, ""
+        await alerting.reload(self.watched.merge)
+        self._started.set()
 
     async def _remove(self, name: str, audit: Callable[[Destination], None]) -> int:
         async with self._lock:
@@ -169,6 +208,10 @@ class AlertingService:
             if alerting:
                 await alerting.reload(self.watched.merge)
                 dropped = await alerting.sender.discard(destination, waiting)
+            elif self.saved.destinations and not self.problem:
+                # The others are from a restored file. `problem` reports a failure.
+                with suppress(StoreUnavailableError):
+                    await self._activate(await self._open())
             _log.warning(
                 "alerts: removed the destination %s; queued notifications dropped: %d",
                 destination.title,
@@ -179,5 +222,11 @@ class AlertingService:
     async def _open(self) -> Alerting:
         try:
             return await asyncio.to_thread(self._create, self.watched)
-        except StoreCorruptError as error:
+        except (StoreCorruptError, StoreUnavailableError) as error:
+            self._note_problem(error)
             raise StoreUnavailableError(str(error)) from error
+
+    def _note_problem(self, error: Exception) -> None:
+        # Stacks with ClickHouse may share a directory, in which only one can notify.
+        self.problem = f"this stack sends no notifications: {error}"
+        _log.error("alerts: %s", self.problem)

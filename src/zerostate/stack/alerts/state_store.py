@@ -292,6 +292,11 @@ class AlertStateStore:
         self.checked_ns[topic] = time_ns
         self._write()
 
+    def forget_check(self, topic: str) -> None:
+        """Undo `note_check`. Raises like `record`."""
+        self.checked_ns.pop(topic, None)
+        self._write()
+
     def rewrite(self, number: int, notification: Notification) -> None:
         """Replace a notification that is still queued. The next write persists it."""
         if number in self.notifications:
@@ -338,8 +343,9 @@ class AlertStateStore:
                         )
                 self._write_deliveries()
                 self._write_roles()
+                self._db.execute("delete from checked")
                 self._db.executemany(
-                    "replace into checked values(?,?)", self.checked_ns.items()
+                    "insert into checked values(?,?)", self.checked_ns.items()
                 )
         except sqlite3.Error as error:
             raise StoreUnavailableError(f"{self._path}: {error}") from error

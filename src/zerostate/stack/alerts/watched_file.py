@@ -9,6 +9,7 @@ from typing import Final, final
 from zerostate._base.files import file_stamp
 from zerostate._base.settings_file import read_text
 from zerostate.errors import ConfigError
+from zerostate.stack.alerts.destinations import Destination
 from zerostate.stack.alerts.rules import RulesFile, parse_rules
 from zerostate.stack.alerts.saved_destinations import SavedDestinations
 from zerostate.stack.pipelines.config.references import ReferenceExpander
@@ -53,12 +54,11 @@ class WatchedRules:
     def merge(self) -> bool:
         """Apply the saved destinations without I/O, and return whether `rules` changed.
 
-        If the file has the same address, its settings apply.
+        If the file has the same address for all environments, only its settings apply.
         """
         before, rules = self.rules, self._of_file
         if saved := self.saved:
-            taken = {each.address for each in rules.destinations}
-            added = (each for each in saved.destinations if each.address not in taken)
+            added = (each for each in saved.destinations if not self.override_of(each))
             rules = replace(
                 rules,
                 destinations=(*rules.destinations, *added),
@@ -66,6 +66,15 @@ class WatchedRules:
             )
         self.rules = rules
         return rules != before
+
+    def twins_of(self, destination: Destination) -> list[Destination]:
+        """Return the destinations of the file that have the address of `destination`."""
+        return list(filter(destination.is_twin_of, self._of_file.destinations))
+
+    def override_of(self, destination: Destination) -> Destination | None:
+        """Return a twin in the file that leaves nothing for a saved `destination`."""
+        twins = self.twins_of(destination)
+        return next((each for each in twins if not each.settings.environment), None)
 
     def _reload(self, path: Path) -> bool:
         before, self._seen = self._seen, list(map(file_stamp, self._files))

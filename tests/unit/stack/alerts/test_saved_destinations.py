@@ -14,13 +14,14 @@ from starlette.applications import Starlette
 from kit.stack.alerts import RULES, FakeSeriesReader
 from kit.stack.notifier import notifier
 from kit.stack.response_schemas import checked_client
-from kit.stack.traffic import during
+from kit.stack.traffic import during, traffic
 from zerostate.stack.access.audit import AuditLog
 from zerostate.stack.access.token_file import add_token
 from zerostate.stack.access.tokens import Tokens, full_access_token
 from zerostate.stack.alerts import Alerting, WatchedRules
 from zerostate.stack.alerts import service as service_module
 from zerostate.stack.alerts.addresses import pasted_destination
+from zerostate.stack.alerts.destinations import recipients
 from zerostate.stack.alerts.saved_destinations import SavedDestinations
 from zerostate.stack.alerts.service import AlertingService
 from zerostate.stack.alerts.transports.failures import UnreachableError
@@ -36,6 +37,7 @@ FIRST, SECOND = (f"http://127.0.0.1:1/hooks/s3cr3t-{n}" for n in (1, 2))
 BODY = {"address": FIRST, "kind": "slack"}
 CHANGES = ("test", "add", "saved-slack-1/test", "saved-slack-1/remove")
 INSTANT_RULES = RULES.replace("for: 3m", "for: 0s")
+GROUPS = INSTANT_RULES.partition("hook\n")[2]
 
 
 def in_event_loop(test):
@@ -78,8 +80,14 @@ class Stack:
             raise UnreachableError("is down")
         self.received.append(url)
 
-    async def add(self, url):
-        return await self.http.post(f"{PATH}/add", json=BODY | {"address": url})
+    async def add(self, url, kind="slack"):
+        return await self.http.post(f"{PATH}/add", json={"address": url, "kind": kind})
+
+    async def rewrite(self, path, text):
+        """Change the rules or a secret, and wait for the reload."""
+        path.write_text(text)
+        for _ in range(2):
+            await self.service.alerting.reload(self.service.watched.look)
 
     async def remove(self, name):
         return await self.http.post(f"{PATH}/{name}/remove", json={})
@@ -141,6 +149,151 @@ async def test_first_destination_gets_new_incidents_but_no_history(
         assert all("/incidents/" in str(each) for each in stack.messages)
 
 
+@pytest.mark.parametrize("had_file", [False, True])
+@in_event_loop
+async def test_time_without_destinations_is_not_made_up_for(tmp_path, had_file):
+    fault = during(60, 100, query=400)
+    async with notifier(tmp_path, f"slack: {FIRST}") as stack:
+
+        def restart():
+            stack.alerting.close()
+            saved = SavedDestinations(tmp_path)
+            return AlertingService(WatchedRules(None), saved, stack.create_alerting, "")
+
+        async def add(service, url):
+            await service.add(pasted_destination(url, "slack"), lambda _: None)
+            stack.alerting = service.alerting
+
+        if not had_file:
+            await add(service := restart(), FIRST)
+        await stack.play(fault, 40)
+        if had_file:
+            await stack.store.write(traffic(fault, first_s=40, length_s=400, rate=1))
+            stack.clock.now_s = 400
+            await stack.listing.incidents((0, 2**63))
+        else:
+            await service.remove("saved-slack-1", lambda _: None)
+            await stack.play(fault, 400)
+        stack.clock.now_s += 1800
+
+        await add(restart(), SECOND)
+        await stack.play(fault, stack.clock.now_s + 60)
+
+        assert stack.messages == []
+
+
+@in_event_loop
+async def test_saved_destination_leaves_the_fallback_of_the_file_intact(tmp_path):
+    rules = f"webhook: {{url: '{SECOND}', environment: prod}}\n{GROUPS}"
+    async with started(tmp_path, rules) as stack:
+        await stack.add(FIRST)
+        await stack.tick(a=1)
+
+        assert sorted(stack.received) == [FIRST, SECOND]
+
+
+@pytest.mark.parametrize("saved", [FIRST, f"{SECOND}/"])
+@in_event_loop
+async def test_destination_whose_secret_was_empty_gets_its_backlog_once(
+    tmp_path, saved
+):
+    secret = tmp_path / "secret"
+    secret.write_text(SECOND)
+    async with started(tmp_path, f"slack: ${{file:{secret}}}\n{GROUPS}") as stack:
+        await stack.tick()
+        await stack.rewrite(secret, "")
+        await stack.add(saved)
+        await stack.tick(a=1)
+        await stack.rewrite(secret, SECOND)
+        await stack.tick(a=1)
+
+        assert stack.received == ([FIRST, SECOND] if saved == FIRST else [saved])
+        assert not stack.service.alerting.state_store.notifications
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "name"),
+    [
+        (("u:old@127.0.0.1:1/t", "ntfy"), ("u:new@127.0.0.1:1/t", "ntfy"), "ntfy-1"),
+        (("127.0.0.1:1/t?auth=old", "ntfy"), (":new@127.0.0.1:1/t", "ntfy"), "ntfy-1"),
+        (
+            ("127.0.0.1:1/t?auth=a", "ntfy"),
+            ("127.0.0.1:1/t?auth=b", "ntfy"),
+            "ntfy-1",
+        ),
+        (("127.0.0.1:1/t", "slack"), ("127.0.0.1:1/t", "teams"), "teams-2"),
+        (("127.0.0.1:1/t", "slack"), ("127.0.0.1:1/t", "discord"), "discord-2"),
+    ],
+)
+@in_event_loop
+async def test_new_credentials_or_kind_replace_the_saved_entry(
+    tmp_path, old, new, name
+):
+    url = f"http://{new[0]}"
+    async with started(tmp_path, GROUPS) as stack:
+        await stack.add(f"http://{old[0]}", old[1])
+        stack.is_up = False
+        await stack.tick(a=1)
+
+        assert (await stack.add(url, new[1])).json()["added"]
+        assert not (await stack.add(url, new[1])).json()["added"]
+        stack.is_up = True
+        await stack.tick(a=1)
+
+        assert stack.received == [url]
+        assert not stack.service.alerting.sender.absences()
+        assert json.loads(stack.file.read_text())["destinations"] == [
+            {"name": f"saved-{name}", "kind": new[1], "url": url}
+        ]
+
+
+@pytest.mark.parametrize("kind", ["slack", "discord", "teams", "ntfy"])
+@in_event_loop
+async def test_addresses_that_differ_in_their_query_are_both_saved(tmp_path, kind):
+    async with started(tmp_path) as stack:
+        for signature in "ab":
+            await stack.add(f"http://127.0.0.1:1/h?sig={signature}", kind)
+
+        assert await stack.names() == [f"saved-{kind}-1", f"saved-{kind}-2"]
+
+
+@in_event_loop
+async def test_other_settings_for_an_address_of_the_file_are_refused(tmp_path):
+    async with started(tmp_path, f"slack: {FIRST}") as stack:
+        assert "change it there" in (await stack.add(FIRST, "teams")).text
+        assert not stack.file.exists()
+
+
+@in_event_loop
+async def test_twin_for_one_environment_leaves_the_others_to_the_saved(
+    tmp_path, caplog
+):
+    rules = f"slack: {{url: '{FIRST}', environment: prod}}\n{GROUPS}"
+    async with started(tmp_path, rules) as stack:
+        assert (await stack.add(FIRST)).json()["added"]
+        await stack.tick(a=1)
+        destinations = stack.service.watched.rules.destinations
+
+    assert stack.received == [FIRST]
+    assert "same address (slack for prod)" in caplog.text
+    assert [e.name for e in recipients(destinations, "prod")] == ["slack"]
+    assert [e.name for e in recipients(destinations, "test")] == ["saved-slack-1"]
+
+
+@pytest.mark.parametrize("action", ["add", "remove"])
+@in_event_loop
+async def test_change_after_a_restore_starts_alerting(tmp_path, action):
+    async with started(tmp_path / "old") as old, started(tmp_path / "new") as stack:
+        await old.add(FIRST)
+        await old.add(SECOND)
+        stack.file.write_bytes(old.file.read_bytes())
+
+        await (stack.add(FIRST) if action == "add" else stack.remove("saved-slack-2"))
+
+        channels = stack.service.alerting.sender.channels
+        assert [each.destination.name for each in channels] == await stack.names()
+
+
 @in_event_loop
 async def test_names_are_stable_and_never_reused(tmp_path):
     async with started(tmp_path) as stack:
@@ -192,7 +345,7 @@ async def test_saved_destination_works_beside_a_reloaded_file(tmp_path):
 @pytest.mark.parametrize("others", ["", "webhook: http://127.0.0.1:1/hook\n"])
 @in_event_loop
 async def test_removal_drops_and_counts_queued_notifications(tmp_path, others):
-    rules = others + INSTANT_RULES.partition("hook\n")[2]
+    rules = others + GROUPS
     async with started(tmp_path, rules) as stack:
         await stack.add(FIRST)
         stack.is_up = False
@@ -269,6 +422,7 @@ async def test_number_of_destinations_is_limited(tmp_path, monkeypatch):
     async with started(tmp_path) as stack:
         await stack.add(FIRST)
         assert "limit of 1" in (await stack.add(SECOND)).text
+        assert (await stack.add(FIRST, "teams")).json()["added"]
 
 
 @in_event_loop
