@@ -129,6 +129,34 @@ def test_users_are_exact_or_a_lower_bound(with_stack):
     with_stack(scenario)
 
 
+@pytest.mark.parametrize("count", [10, 120])
+def test_account_of_a_database_call_is_not_counted_as_a_user(with_stack, count):
+    async def scenario(stack):
+        account = (("user.name", "svc-web"),)
+        requests = [
+            request(n, "late", user=str(100 + n % 5), call=account)
+            for n in range(1, count + 1)
+        ]
+        [group] = await groups_of(stack, *requests)
+        assert group["users"]["count"] == 5
+
+    with_stack(scenario)
+
+
+@pytest.mark.parametrize("count", [10, 120])
+def test_user_is_not_counted_again_by_email_address(with_stack, count):
+    async def scenario(stack):
+        by_address = {"call": (("user.email", "a@example.com"),)}
+        requests = [
+            request(n, "late", **({"user": "7"} if n % 2 else by_address))
+            for n in range(1, count + 1)
+        ]
+        [group] = await groups_of(stack, *requests)
+        assert group["users"] == {"count": 1, "precision": "lower_bound"}
+
+    with_stack(scenario)
+
+
 @contextmanager
 def former_rules(directory):
     with pytest.MonkeyPatch.context() as patch:

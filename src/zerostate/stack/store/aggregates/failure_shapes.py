@@ -40,7 +40,7 @@ from zerostate.trace_analysis.reading.tables.conventions import (
     ROUTE,
     STATUS_KEYS,
     URL,
-    USER,
+    USER_ID,
     first_of,
     first_text,
 )
@@ -112,7 +112,7 @@ def failed_traces_of(failed: Iterable[StoredSpan]) -> pa.Table:
 
 def user_of(rows: Iterable[StoredSpan]) -> str:
     """Return the largest user id of some spans, or an empty string."""
-    users = (first_of(dict(row.span.attributes), USER) for row in rows)
+    users = (first_of(dict(row.span.attributes), USER_ID) for row in rows)
     return max((each for each in users if len(each) <= MAX_USER_CHARS), default="")
 
 

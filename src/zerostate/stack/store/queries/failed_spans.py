@@ -39,7 +39,11 @@ from zerostate.trace_analysis.reading.service_names import (
     ENVIRONMENT_KEYS,
     NAMESPACE_KEY,
 )
-from zerostate.trace_analysis.reading.tables.conventions import MIN_WAIT_NS, URL, USER
+from zerostate.trace_analysis.reading.tables.conventions import (
+    MIN_WAIT_NS,
+    URL,
+    USER_ID,
+)
 
 _FUNCTIONS: Final = {
     "duckdb": ("hash", "regexp_extract_all", "regexp_replace({}, 'g')"),
@@ -76,7 +80,7 @@ _STORED: Final = (
             *URL,
             *TARGET_KEYS,
             *CODE_KEYS,
-            *USER,
+            *USER_ID,
             "error.type",
             PEER_NAME,
             STDERR,
@@ -145,7 +149,7 @@ def _clickhouse_spans() -> tuple[str, Columns]:
     own = _own_fields("clickhouse", lambda *keys: first(Scope.SPAN, *keys))
     shared = ", ".join(f"{first(*field)} AS {name}" for name, field in _SHARED.items())
     fields = f"trace_id, start_ns, span_weight, status_text, {own}, {shared}"
-    fields += f", {first(Scope.SPAN, *USER)} AS user_id"
+    fields += f", {first(Scope.SPAN, *USER_ID)} AS user_id"
     hashes = _hashes("clickhouse")
     return f"SELECT *, {hashes} FROM (SELECT {fields} FROM {SPANS})", columns  # noqa: S608  # our own names
 
@@ -196,7 +200,7 @@ def _duckdb_spans(*, grouped: bool) -> tuple[str, Columns]:
                         [one['attributes'] FOR one IN events IF one['name'] = 'exception'])
                 END AS thrown,
                 {listed}(trace_id) AS ids, {listed}(start_ns) AS starts,
-                {listed}({DUCKDB_WEIGHT}) AS weights, {listed}({first(*USER)}) AS users
+                {listed}({DUCKDB_WEIGHT}) AS weights, {listed}({first(*USER_ID)}) AS users
             FROM failed {grouping})))"""  # noqa: S608  # our own names
     return text, NO_COLUMNS
 

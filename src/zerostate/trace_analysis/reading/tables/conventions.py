@@ -298,9 +298,14 @@ EVENT_NAME: Final = "event.name"
 
 # On whose behalf a request is made. OpenTelemetry defines the dotted names of ``user`` and
 # ``enduser``, and none for tenants. Datadog writes ``usr.id``.
+USER_ID: Final = ("user.id", "enduser.id", "user.hash")
+"""The only ones whose values may be counted together. A name or an address is another
+spelling of the same user, or the account of a service."""
+
 USER: Final = (
-    *("user.id", "enduser.id", "user.hash", "enduser.pseudo.id"),
-    *("usr.id", "user_id", "userId", "app.user.id", "user.name", "user.email"),
+    *USER_ID,
+    *("enduser.pseudo.id", "usr.id", "user_id", "userId", "app.user.id"),
+    *("user.name", "user.email"),
 )
 TENANT: Final = (
     *("tenant.id", "tenant_id", "tenantId", "app.tenant.id", "tenant.name", "tenant"),
