@@ -1,7 +1,8 @@
 """The users and tenants of the requests that an incident affected.
 
-They are read from the spans whenever they are requested. No id is stored with an incident, so
-none outlives the deletion or the expiry of its spans.
+They are read from the spans whenever they are requested, so the counts and lists shrink when spans
+expire or are deleted. An id is stored with an incident only if a reason names it. Such a reason
+outlives the expiry of its spans, but not their deletion.
 """
 
 import re
@@ -22,7 +23,11 @@ from zerostate.stack.store.model.attribute_text import canonical_value
 from zerostate.stack.traceql.constants import MAX_INTEGER
 from zerostate.stack.traceql.syntax import Filter, Scope
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
-from zerostate.trace_analysis.reading.identities import Identified, identities_by_trace
+from zerostate.trace_analysis.reading.identities import (
+    IDENTIFYING_KEYS,
+    Identified,
+    identities_by_trace,
+)
 from zerostate.trace_analysis.reading.query_text import field_of, has_any
 from zerostate.trace_analysis.reading.tables.conventions import TENANT, USER
 from zerostate.units import NS_PER_S
@@ -169,7 +174,7 @@ def _requests_of(incident: Incident) -> _Requests:
 def _identified(row: StoredSpan) -> Identified:
     ids = {}
     for key, recorded in row.span.attributes:
-        if key in USER or key in TENANT:
+        if key in IDENTIFYING_KEYS:
             value = canonical_value(recorded, is_stringified=row.origin.is_stringified)
             if type(value) in (str, int) and len(str(value)) <= MAX_USER_CHARS:
                 ids[key] = str(value)

@@ -1,10 +1,18 @@
 """The users and tenants on whose behalf requests are made."""
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
+from urllib.parse import unquote, unquote_plus
 
 from zerostate._base.redaction.secret_names import MASK
+from zerostate.trace_analysis.reading.tables.conventions import TENANT, USER
+
+IDENTIFYING_KEYS: Final = frozenset((*USER, *TENANT))
+
+_MIN_DISTINCT_CHARS: Final = 4
+"""A shorter id is part of many words and numbers by chance."""
 
 _PLACEHOLDERS: Final = frozenset(
     (
@@ -31,6 +39,21 @@ class Identified(NamedTuple):
 def is_identity(text: str) -> bool:
     """Return whether a value names a user or tenant, and is not a placeholder or a mask."""
     return text.strip(_DECORATION).lower() not in _PLACEHOLDERS
+
+
+def contains_identity(text: str, ids: Iterable[str]) -> bool:
+    """Return whether a text contains one of `ids`, in any case, and even if it is URL-encoded."""
+    spellings = {each.casefold() for each in (text, unquote(text), unquote_plus(text))}
+    return any(
+        _contains(spelling, each.casefold()) for each in ids for spelling in spellings
+    )
+
+
+def _contains(text: str, identity: str) -> bool:
+    if identity not in text:
+        return False
+    alone = rf"(?<![^\W_]){re.escape(identity)}(?![^\W_])"
+    return len(identity) >= _MIN_DISTINCT_CHARS or bool(re.search(alone, text))
 
 
 def identities_by_trace(

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from functools import partial
 
 import pytest
 
@@ -14,6 +13,7 @@ from zerostate.cli.stack.incidents import incident_lines
 from zerostate.stack.incidents import affected_users
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.grouping import affected
+from zerostate.trace_analysis.reading.identities import Identified, identities_by_trace
 
 FAULT_S = range(300, 360)
 
@@ -55,6 +55,11 @@ def affected_of(spans):
             return (await incident_of(stack)).get("affected")
 
     return asyncio.run(scenario())
+
+
+def traces_of(user, spans):
+    [[scoped]] = (each.scope_spans for each in spans.resource_spans)
+    return [e.trace_id for e in scoped.spans if ("user.id", user) in e.attributes]
 
 
 def ranking(group):
@@ -153,8 +158,6 @@ def test_store_without_ids_is_not_searched(monkeypatch):
 
 def test_ids_are_not_stored_and_vanish_with_their_spans():
     spans = shop(customers)
-    [[scoped]] = (each.scope_spans for each in spans.resource_spans)
-    heavy = [e.trace_id for e in scoped.spans if ("user.id", "heavy") in e.attributes]
 
     async def scenario():
         async with watched(spans) as stack:
@@ -165,7 +168,7 @@ def test_ids_are_not_stored_and_vanish_with_their_spans():
             assert "most requests by user.id: heavy (30 affected, 30 failed)" in text
             assert b"heavy" not in stored(stack)
 
-            await erase(stack, heavy)
+            await erase(stack, traces_of("heavy", spans))
 
             incident = await incident_of(stack)
             assert incident["affected"]["users"]["count"] == 3
@@ -174,26 +177,117 @@ def test_ids_are_not_stored_and_vanish_with_their_spans():
     asyncio.run(scenario())
 
 
+def of_heavy_user(at_s):
+    return at_s >= 300 and at_s % 2
+
+
+def reported(tmp_path, ids, target="slack"):
+    """Return the summary and the notifications of an incident in which every other request fails."""
+
+    async def scenario():
+        async with notifier(tmp_path, f"{target}: http://127.0.0.1:1/hook\n") as stack:
+            await stack.store.write(shop(ids, fails=of_heavy_user, end_s=420))
+            stack.clock.now_s = 400
+            await stack.tick()
+            await stack.tick()
+            [incident] = (await stack.listing.incidents((0, 2**63)))["incidents"]
+            return incident["summary"], json.dumps(stack.messages)
+
+    return asyncio.run(scenario())
+
+
 @pytest.mark.parametrize("target", ["webhook", "slack"])
 def test_notification_has_counts_and_no_id_even_if_one_is_the_reason(tmp_path, target):
     def ids(at_s):
         return {"user.id": "heavy" if at_s % 2 else "light", "tenant.id": "acme"}
 
-    spans = partial(shop, ids, fails=lambda at_s: at_s >= 300 and at_s % 2)
+    summary, sent = reported(tmp_path, ids, target)
 
-    async def scenario():
-        async with notifier(tmp_path, f"{target}: http://127.0.0.1:1/hook\n") as stack:
-            await stack.store.write(spans(end_s=420))
-            stack.clock.now_s = 400
-            await stack.tick()
-            await stack.tick()
-            [incident] = (await stack.listing.incidents((0, 2**63)))["incidents"]
-            assert "user.id = heavy" in incident["summary"]
-            return json.dumps(stack.messages)
-
-    sent = asyncio.run(scenario())
-
+    assert "user.id = heavy" in summary
     assert "It affected 1 user and 1 tenant." in sent
     assert "user.id = [redacted]" in sent
     assert "heavy" not in sent
     assert "acme" not in sent
+
+
+def test_notification_masks_a_tenant_that_is_the_reason(tmp_path):
+    summary, sent = reported(
+        tmp_path, lambda at_s: {"tenant.id": 86420975 if at_s % 2 else 5}, "webhook"
+    )
+
+    assert "tenant.id = 86420975" in summary
+    assert "tenant.id = [redacted]" in sent
+    assert "86420975" not in sent
+
+
+def test_reason_names_the_identifying_attribute_instead_of_its_copy(tmp_path):
+    def ids(at_s):
+        user = "heavy" if at_s % 2 else "light"
+        return {"user.id": user, "http.request.header.x-user-id": user}
+
+    summary, _ = reported(tmp_path, ids)
+
+    assert "have user.id = heavy" in summary
+
+
+@pytest.mark.parametrize(
+    ("key", "value"), [("app.username", "heavy@x"), ("url.query", "u=Heavy%40x&p=1")]
+)
+def test_notification_masks_another_attribute_that_contains_an_id(tmp_path, key, value):
+    def ids(at_s):
+        # The user also makes healthy requests, so the id itself explains less.
+        user = "heavy@x" if at_s % 4 else "light@x"
+        return {"user.id": user, key: value if at_s % 2 else "other"}
+
+    summary, sent = reported(tmp_path, ids, "webhook")
+
+    assert f"{key} = {value}" in summary
+    assert f"{key} = [redacted]" in sent
+    assert "heavy" not in sent.lower()
+
+
+def test_notification_keeps_a_value_that_has_a_short_id_by_chance(tmp_path):
+    def ids(at_s):
+        return {"user.id": 7, "app.plan": "pro2007" if at_s % 2 else "free"}
+
+    assert "app.plan = pro2007" in reported(tmp_path, ids)[1]
+
+
+def test_deletion_removes_an_id_that_a_reason_has_stored():
+    spans = shop(
+        lambda at_s: {"user.id": "heavy" if at_s % 2 else "light"}, fails=of_heavy_user
+    )
+
+    async def scenario():
+        async with watched(spans) as stack:
+            await stack.incidents(520)
+            await stack.incidents(2_000)
+            assert b"heavy" in stored(stack)
+
+            await erase(stack, traces_of("heavy", spans))
+            await stack.incidents(2_100)
+
+            assert b"heavy" not in stored(stack)
+
+    asyncio.run(scenario())
+
+
+def test_slow_request_is_affected_but_has_not_failed():
+    spans = Recording()
+    for at_s in range(500):
+        spans.add(
+            "web GET /", at_s, 0.9 if at_s in FAULT_S else 0.02, facts={"user.id": "a"}
+        )
+
+    [user] = affected_of(spans.batch())["users"]["mostAffected"]
+
+    assert (user["affected"], user["failed"]) == (len(FAULT_S), 0)
+
+
+def test_first_service_of_a_trace_names_its_user():
+    spans = [
+        Identified(1, 20, "billing", {"user.id": "service-account"}),
+        Identified(1, 10, "web", {"user.id": "a"}),
+    ]
+
+    assert identities_by_trace(spans, ["user.id"]) == ("user.id", {1: "a"})

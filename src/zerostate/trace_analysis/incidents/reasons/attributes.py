@@ -4,6 +4,7 @@ import math
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
+from functools import partial
 from sys import getsizeof
 from typing import Final, NamedTuple
 
@@ -34,6 +35,11 @@ from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED
 from zerostate.trace_analysis.reading.columns.arrays import encode
 from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.identities import (
+    IDENTIFYING_KEYS,
+    contains_identity,
+    is_identity,
+)
 from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.reading.roles import ID_IN_NAME
 from zerostate.trace_analysis.reading.shape import MAX_TEXT_CHARS
@@ -100,6 +106,7 @@ class Candidate(NamedTuple):
         has_step: Whether a request has the key on a span like those that have the value.
         chance: The further evidence that a choice of several values needs.
         is_of_process: Whether each process has only one value, like its port.
+        identities: The ids of the users and tenants of the affected requests.
     """
 
     key: AttributeKey
@@ -111,6 +118,12 @@ class Candidate(NamedTuple):
     has_step: Array
     chance: float = 0
     is_of_process: bool = False
+    identities: Collection[str] = ()
+
+    @property
+    def has_identifying_key(self) -> bool:
+        """Whether it names a user or tenant, which says more than a header that repeats the id."""
+        return self.key.name in IDENTIFYING_KEYS
 
     @property
     def texts(self) -> tuple[str, ...]:
@@ -119,13 +132,16 @@ class Candidate(NamedTuple):
     @property
     def fact(self) -> Fact:
         _, scope, name = self.key
-        return fact(
+        condition = fact(
             "condition",
             key=name,
             operator=self.operator,
             values=self.texts,
             is_flag=scope == "flag",
         )
+        if any(contains_identity(each, self.identities) for each in self.texts):
+            return condition.revised("condition", has_identity=True)
+        return condition
 
     def conditions(self) -> list[str]:
         _, scope, name = self.key
@@ -183,6 +199,7 @@ def shared_value(case: Case) -> Reasons:
             len(each[0].values),
             _rank(case, each[0]),
             -each[1].evidence,
+            not each[0].has_identifying_key,
             each[0].key,
         ),
     )
@@ -271,6 +288,7 @@ def candidates(case: Case, sample: RequestSample) -> Iterator[Candidate]:
     50``).
     """
     is_affected = sample.requests.is_affected
+    candidate = partial(Candidate, identities=_identities(case, sample))
 
     def mask(entries: Collection[SampledValue]) -> Array:
         return np.bincount([e.row for e in entries], minlength=len(is_affected)) > 0
@@ -302,11 +320,24 @@ def candidates(case: Case, sample: RequestSample) -> Iterator[Candidate]:
             has_one_value = len({(e.origin, e.value) for e in alike}) == len(processes)
             is_of_process = key.scope == "span" and has_one_value
             chance = chance_of(len(wanted), len(values))
-            yield Candidate(key, "=", wanted, origin, *masks, chance, is_of_process)
+            yield candidate(key, "=", wanted, origin, *masks, chance, is_of_process)
         if _is_identifier(key.name, values):
             continue
         if (large := _large(entries, is_affected, has_key)) is not None:
-            yield Candidate(key, "≥", large[:1], origin, large[1], has_key, has_key)
+            yield candidate(key, "≥", large[:1], origin, large[1], has_key, has_key)
+
+
+def _identities(case: Case, sample: RequestSample) -> set[str]:
+    """Return the ids of users and tenants in the traces of the affected requests."""
+    values = (
+        plain_value(attributes[key])
+        for spans in case.spans_of(sample.affected)
+        for span in spans
+        for attributes in (span.attributes, span.resource)
+        for key in IDENTIFYING_KEYS.intersection(attributes)
+    )
+    texts = {str(each) for each in values if type(each) in (str, int)}
+    return set(filter(is_identity, texts))
 
 
 def _is_identifier(name: str, values: Collection[object]) -> bool:

@@ -71,7 +71,10 @@ def surge(case: Case) -> Reasons:
             rate=total,
             usual=usual_total,
         )
-    _, best, rate, usual = max(found, key=lambda each: (-len(each[1].values), each[0]))
+    _, best, rate, usual = max(
+        found,
+        key=lambda each: (-len(each[1].values), each[0], each[1].has_identifying_key),
+    )
     yield Reason(
         "surge",
         fact("surge", condition=best.fact),
@@ -144,7 +147,7 @@ def expensive_client(case: Case) -> Reasons:
             "no new attribute value marks long requests that occupy the service",
             compared=len(case.longest.rows),
         )
-    _, best, proof = max(found, key=lambda each: each[0])
+    _, best, proof = max(found, key=lambda each: (each[0], each[1].has_identifying_key))
     query = EvidenceQuery("traces", f"{{ {' && '.join(best.conditions())} }}")
     yield Reason(
         "surge",

@@ -5,25 +5,20 @@ A notification leaves the stack, so neither a deletion nor retention can remove 
 
 import re
 from dataclasses import replace
-from typing import Final
 
 from zerostate._base.redaction.secret_names import REDACTED
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
+from zerostate.trace_analysis.incidents.reasons.case import literal
 from zerostate.trace_analysis.incidents.shared.facts import Fact
-from zerostate.trace_analysis.reading.tables.conventions import TENANT, USER
-
-_KEYS: Final = frozenset((*USER, *TENANT))
-
-_LITERAL: Final = r'"(?:[^"\\]|\\.)*"|[^\s)]+'
-"""A string or a number in TraceQL."""
+from zerostate.trace_analysis.reading.identities import IDENTIFYING_KEYS
 
 
 def without_identities(incident: Incident) -> Incident:
     """Return the incident with a mask for each user or tenant that a reason names."""
     if not any(
-        _identifying_key(reason)
+        _identifying_values(reason)
         for episode in (*incident.episodes, *incident.latest.values())
         for reason in episode.reasons
     ):
@@ -35,11 +30,18 @@ def without_identities(incident: Incident) -> Incident:
     )
 
 
-def _identifying_key(reason: Reason) -> str:
+def _identifying_values(reason: Reason) -> tuple[str, ...]:
+    """Return the values of a reason's condition, if its attribute or one of them identifies someone."""
     claim = reason.claim
     condition = claim.values.get("condition") if isinstance(claim, Fact) else None
-    key = str(condition.values.get("key")) if isinstance(condition, Fact) else ""
-    return key if key in _KEYS else ""
+    if not isinstance(condition, Fact):
+        return ()
+    fields = condition.values
+    is_identifying = fields.get("key") in IDENTIFYING_KEYS or fields.get("has_identity")
+    values = fields.get("values")
+    return (
+        tuple(map(str, values)) if is_identifying and isinstance(values, tuple) else ()
+    )
 
 
 def _masked_episode(episode: Episode) -> Episode:
@@ -47,11 +49,15 @@ def _masked_episode(episode: Episode) -> Episode:
 
 
 def _masked_reason(reason: Reason) -> Reason:
-    if not (key := _identifying_key(reason)) or isinstance(reason.claim, str):
+    if not (values := _identifying_values(reason)) or isinstance(reason.claim, str):
         return reason
-    comparison = rf'({re.escape(key)}"? >?= )(?:{_LITERAL})'
-    text = re.sub(comparison, rf'\1"{REDACTED}"', reason.query.text)
+    # A fact has the text of a value, which the query compares as a string or as a number.
+    literals = "|".join(map(re.escape, (*map(literal, values), *values)))
+    text = re.sub(
+        rf"(?<== )(?:{literals})(?![^\s)])", literal(REDACTED), reason.query.text
+    )
+    parameters = tuple((name, REDACTED) for name, _ in reason.query.parameters)
     return reason._replace(
         claim=reason.claim.revised("condition", values=(REDACTED,)),
-        query=reason.query._replace(text=text),
+        query=reason.query._replace(text=text, parameters=parameters),
     )
