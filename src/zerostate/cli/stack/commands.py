@@ -76,7 +76,8 @@ def services(
     """Show request rate, errors and latency by service.
 
     Lists the endpoints first, with rejected requests apart from errors, and then the
-    spans of background work.
+    spans of background work. If the output is not a terminal, it lists all operations,
+    and rates are in calls per second.
     """
     from zerostate.cli.stack.services import show_calls, show_services
 

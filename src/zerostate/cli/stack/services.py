@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -28,7 +29,6 @@ MAX_SHOWN: Final = 20
 _MAX_RECORDED_CHARS: Final = 400
 """Enough for a route, but not for the columns of a statement."""
 
-_METRICS: Final = ("RATE", "ERRORS", "REJECTED", "P50", "P95")
 _OPTIONAL_COLUMNS: Final = ("REJECTED", "RECORDED NAME")
 _MAX_NAME_COLUMNS: Final = 50
 _MAX_CONCURRENT: Final = 4
@@ -88,7 +88,12 @@ async def show_services(
     if as_json:
         print_json(dataclasses.asdict(listing))
     elif rows := [*listing.operations, *(listing.endpoints or ())]:
-        print_text(listing_lines(listing, with_others=with_others))
+        for_scripts = not sys.stdout.isatty()
+        print_text(
+            listing_lines(
+                listing, with_others=with_others or for_scripts, for_scripts=for_scripts
+            )
+        )
         print_notes(_notes(rows, since) + sampling + gaps)
     else:
         empty = "no service has sent spans yet"
@@ -111,13 +116,16 @@ async def endpoint_gaps(query: QueryClient, params: Mapping[str, str]) -> list[s
     return await view_gaps(query, params, GapKind.SERVER_SPANS, GapKind.ROUTES)
 
 
-def listing_lines(listing: Listing, *, with_others: bool = True) -> Iterator[str]:
+def listing_lines(
+    listing: Listing, *, with_others: bool = True, for_scripts: bool = False
+) -> Iterator[str]:
     """Yield the tables of endpoints, health checks, background work and the remaining spans.
 
     Without `with_others`, the remaining spans are only counted, unless there is nothing else.
+    With `for_scripts`, rates are calls per second, without a unit.
     """
     if listing.endpoints is None:
-        yield from lines_of(listing.operations)
+        yield from lines_of(listing.operations, for_scripts=for_scripts)
         return
     if listing.incomplete:
         yield "Some traces have not been read yet, so requests may be miscounted."
@@ -142,7 +150,7 @@ def listing_lines(listing: Listing, *, with_others: bool = True) -> Iterator[str
             yield ""
         if listing.endpoints or background:
             yield heading
-        yield from lines_of(tables[heading])
+        yield from lines_of(tables[heading], for_scripts=for_scripts)
     if omits_others and others:
         yield ""
         yield f"Not shown: {format_count(len(others), 'other operation')}; use --all."
@@ -195,10 +203,18 @@ def _busiest_first(operation: Operation) -> tuple[str, int, str]:
     return operation.service, -operation.calls, operation.name
 
 
-def lines_of(operations: Sequence[Operation]) -> Iterator[str]:
+def lines_of(
+    operations: Sequence[Operation], *, for_scripts: bool = False
+) -> Iterator[str]:
     """Yield a table of operations, grouped by service."""
     rows: list[tuple[str, ...]] = [
-        ("SERVICE", "OPERATION", "KIND", *_METRICS, "RECORDED NAME")
+        (
+            "SERVICE",
+            "OPERATION",
+            "KIND",
+            *_metric_headers(for_scripts=for_scripts),
+            "RECORDED NAME",
+        )
     ]
     by_service = {
         service: list(group)
@@ -214,7 +230,7 @@ def lines_of(operations: Sequence[Operation]) -> Iterator[str]:
             # Searches need the recorded name.
             name = operation.name
             recorded = "" if readable_name(name) == name else name[:_MAX_RECORDED_CHARS]
-            rows.append((label, *_cells(operation), recorded))
+            rows.append((label, *_cells(operation, for_scripts=for_scripts), recorded))
             label = ""
         if len(members) > limit:
             rows.append(("", f"… {len(members) - limit} more", *[""] * 7))
@@ -230,15 +246,24 @@ def _table(rows: Sequence[tuple[str, ...]]) -> Iterator[str]:
     return columns(tuple(compress(row, is_shown)) for row in rows)
 
 
-def _metric_cells(row: "Operation | ServiceCalls") -> tuple[str, ...]:
-    """Format the cells of the columns `_METRICS`."""
+def _metric_headers(*, for_scripts: bool) -> tuple[str, ...]:
+    return "CALLS/S" if for_scripts else "RATE", "ERRORS", "REJECTED", "P50", "P95"
+
+
+def _metric_cells(
+    row: "Operation | ServiceCalls", *, for_scripts: bool
+) -> tuple[str, ...]:
+    """Format the cells under `_metric_headers`."""
     median, p95 = (
         format_duration(round(us * NS_PER_US)) for us in (row.p50_us, row.p95_us)
     )
     errors = f"{row.error_ratio:.1%}" if row.error_ratio else ""
     rejected = f"{row.rejected / row.calls:8.1%}" if row.rejected else ""
     mark = "~" if row.estimated else ""
-    rate = f"{mark}{_rate(row.calls_per_second)}".rjust(8)
+    if for_scripts:
+        rate = f"{mark}{number(row.calls_per_second)}".rjust(7)
+    else:
+        rate = f"{mark}{_rate(row.calls_per_second)}".rjust(8)
     return rate, errors.rjust(6), rejected, median.rjust(7), p95.rjust(7)
 
 
@@ -283,7 +308,7 @@ async def show_calls(
     if as_json:
         print_json({"calls": [dataclasses.asdict(edge) for edge in edges]})
     elif edges:
-        print_text(service_graph_table(edges))
+        print_text(service_graph_table(edges, for_scripts=not sys.stdout.isatty()))
         print_notes(_notes(edges, since) + sampling + gaps)
     else:
         print_notes([f"no calls to or from {service}" if service else "no calls"])
@@ -328,18 +353,31 @@ async def dependency_gaps(
     return await view_gaps(query, params, GapKind.QUERIES, GapKind.CALLS)
 
 
-def service_graph_table(edges: Sequence[ServiceCalls]) -> Iterator[str]:
+def service_graph_table(
+    edges: Sequence[ServiceCalls], *, for_scripts: bool = False
+) -> Iterator[str]:
     """Yield a table with one row per service graph edge."""
-    rows: list[tuple[str, ...]] = [("CLIENT", "SERVER", "TYPE", *_METRICS)]
+    rows: list[tuple[str, ...]] = [
+        ("CLIENT", "SERVER", "TYPE", *_metric_headers(for_scripts=for_scripts))
+    ]
     for edge in edges:
         client = display_name(edge.client, _MAX_NAME_COLUMNS)
         server = display_name(edge.server, _MAX_NAME_COLUMNS)
-        rows.append((client, server, edge.connection, *_metric_cells(edge)))
+        rows.append(
+            (
+                client,
+                server,
+                edge.connection,
+                *_metric_cells(edge, for_scripts=for_scripts),
+            )
+        )
     return _table(rows)
 
 
-def _cells(operation: Operation) -> tuple[str, ...]:
-    metrics = _metric_cells(operation) if operation.calls else ("",) * len(_METRICS)
+def _cells(operation: Operation, *, for_scripts: bool) -> tuple[str, ...]:
+    metrics = _metric_cells(operation, for_scripts=for_scripts)
+    if not operation.calls:
+        metrics = ("",) * len(metrics)
     name = display_name(readable_name(operation.name), _MAX_NAME_COLUMNS)
     return name, operation.kind, *metrics
 

@@ -1,6 +1,8 @@
 """``zerostate services``."""
 
+import sys
 import time
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -9,6 +11,7 @@ import kit.stack.spans as kit
 from kit.stack import request_outcomes
 from kit.stack.cli_client import asked
 from kit.stack.spans import batch, of_service, span
+from zerostate.cli.stack import services
 from zerostate.cli.stack.queries import fetch_queries, query_lines
 from zerostate.cli.stack.services import (
     MAX_SHOWN,
@@ -203,3 +206,53 @@ def test_health_checks_have_their_own_table():
     assert "/items" in requests
     assert "/healthz" not in requests
     assert "/healthz" in checks
+
+
+@pytest.fixture
+def printed(monkeypatch, capsys):
+    """Return a function that prints two requests with a query each, and returns the output."""
+    shared = {"start_ms": _AGO_MS, "duration_ms": 100}
+    query_span = {
+        "parent": 1,
+        "kind": SpanKind.CLIENT,
+        "attributes": (("db.system", "mysql"),),
+    }
+    spans = [
+        each
+        for trace in (1, 2)
+        for each in (
+            span(trace, 1, "page", kind=SpanKind.SERVER, **shared),
+            span(trace, 2, "SELECT", **query_span, **shared),
+        )
+    ]
+
+    def run(show, *, is_terminal):
+        def command(query):
+            monkeypatch.setattr(services, "open_query", lambda _: nullcontext(query))
+            return show("", url="", since="1h", as_json=False)
+
+        monkeypatch.setenv("NO_COLOR", "1")
+        monkeypatch.setattr(sys.stdout, "isatty", lambda: is_terminal)
+        asked(command, batch(of_service("shop", *spans)))
+        return capsys.readouterr().out
+
+    return run
+
+
+@pytest.mark.parametrize("show", [services.show_services, services.show_calls])
+def test_rates_have_units_only_on_a_terminal(printed, show):
+    piped, shown = (printed(show, is_terminal=each).split() for each in (False, True))
+
+    at = piped.index("CALLS/S")
+    assert piped[at : at + 4] == ["CALLS/S", "ERRORS", "P50", "P95"]
+    assert 0 < float(piped[at + 7]) < 1
+    assert shown[at] == "RATE"
+    assert shown[at + 7].endswith(("/min", "/h"))
+
+
+def test_other_operations_are_omitted_only_on_a_terminal(printed):
+    piped = printed(services.show_services, is_terminal=False)
+
+    assert "SELECT" in piped.partition("Other operations (spans, not requests):")[2]
+    assert "Not shown" not in piped
+    assert "SELECT" not in printed(services.show_services, is_terminal=True)
