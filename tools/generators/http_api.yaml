@@ -395,6 +395,9 @@ sections:
       summary: Sets the status of an error group. An open group must have occurred in the time range.
       query: status! start end since environment
       returns: ErrorGroupState
+    /api/zs/traces/{trace_id}/exists:
+      returns: TraceExistence
+      summary: Whether any trace has this ID or prefix.
     /api/zs/traces/{trace_id}/mentions:
       returns: Mentions
       summary: The spans that contain a text. `spanIds` is the concatenation of their IDs.

@@ -101,19 +101,19 @@ def test_command_lists_the_users_of_an_incident(url: str) -> None:
         assert "user.id, among the 50 identified: 4711 (20 affected" in output
 
 
-def test_user_id_leads_to_traces_errors_and_logs(unwatched: Page, url: str) -> None:
-    _look_up(unwatched, url, "9052")
-    expect(unwatched.locator(".results-head")).to_contain_text("60 traces")
-    accessible(unwatched)
+def test_user_id_leads_to_traces_errors_and_logs(page: Page, url: str) -> None:
+    _look_up(page, url, "9052")
+    expect(page.locator(".results-head")).to_contain_text("60 traces")
+    accessible(page)
 
-    _follow(unwatched, "10 traces with errors")
-    expect(unwatched.locator(".results-head")).to_contain_text("10 traces")
-    unwatched.go_back()
-    _follow(unwatched, "1 log record")
-    expect(unwatched.get_by_role("main")).to_contain_text("signed in")
-    unwatched.go_back()
-    _follow(unwatched, "1 log record with this user.id")
-    expect(unwatched.get_by_role("main")).to_contain_text("cart saved")
+    _follow(page, "10 traces with errors")
+    expect(page.locator(".results-head")).to_contain_text("10 traces")
+    page.go_back()
+    _follow(page, "1 log record")
+    expect(page.get_by_role("main")).to_contain_text("signed in")
+    page.go_back()
+    _follow(page, "1 log record with this user.id")
+    expect(page.get_by_role("main")).to_contain_text("cart saved")
 
 
 def test_words_lead_to_the_error_group(phone: Page, url: str) -> None:
@@ -152,3 +152,26 @@ def test_id_of_a_stored_trace_opens_it(page: Page, url: str, text: str) -> None:
     _look_up(page, url, text)
 
     expect(page).to_have_url(f"{url}/trace/{LOOKALIKE}")
+
+
+@pytest.mark.parametrize(
+    ("text", "found"),
+    [
+        ("user.id=9052", "60 traces"),
+        ("user.id:9052", "60 traces"),
+        (f'user.id = "{UUID}"', "60 traces"),
+    ],
+)
+def test_key_and_value_find_an_attribute(
+    page: Page, url: str, text: str, found: str
+) -> None:
+    _look_up(page, url, text)
+
+    expect(page).to_have_url(re.compile(r"traceql=[^&]*\.user\.id(\+|%20)%3D"))
+    expect(page.locator(".results-head")).to_contain_text(found)
+
+
+def test_key_that_is_not_stored_is_searched_for_as_a_word(page: Page, url: str) -> None:
+    _look_up(page, url, "id=4711")
+
+    expect(page).to_have_url(re.compile("traceql=[^&]*contains"))

@@ -1630,6 +1630,10 @@ export interface TokenUsage {
   text: string;
 }
 
+export interface TraceExistence {
+  exists: boolean;
+}
+
 export interface TraceFindings {
   traceId: string;
   findings: Finding[];

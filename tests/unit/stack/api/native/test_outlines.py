@@ -171,3 +171,15 @@ def test_critical_path_summary_separates_namespaces_and_reports_idle_time():
         "share": 0.7,
         "idleRatio": 0.9,
     }
+
+
+@pytest.mark.parametrize(
+    ("text", "exists"),
+    [("abc1", True), ("abc", True), ("abd", False), ("f" * 32, False)],
+)
+def test_existence_of_a_trace_or_prefix_is_reported_without_an_error(text, exists):
+    spans = (span(int(each.ljust(32, "0"), 16), 1) for each in ("abc1", "abc2"))
+
+    response = _get(f"{text}/exists", of_service("web", *spans))
+
+    assert (response.status_code, response.json()) == (200, {"exists": exists})

@@ -31,6 +31,7 @@ from zerostate.stack.api.native.trace.trace_schemas import (
     AttributeValues,
     Mentions,
     OutlineSummaries,
+    TraceExistence,
 )
 from zerostate.stack.api.params import bounded, get_param, parse_span_id
 from zerostate.stack.api.responses import (
@@ -61,6 +62,7 @@ class OutlinesApi:
 
     def routes(self) -> list[BaseRoute]:
         endpoints = {
+            "exists": self._exists,
             "outline": self._outline,
             "spans/{span_id}": self._spans,
             "conversation": self._conversation,
@@ -71,6 +73,17 @@ class OutlinesApi:
             Route(f"/api/zs/traces/{{trace_id}}/{path}", v3_errors(handler))
             for path, handler in endpoints.items()
         ]
+
+    async def _exists(self, request: Request) -> Response:
+        """Answer without an error status, which a browser would log for every word that is no id."""
+        try:
+            trace_id = await self._trace_id(request)
+        except InvalidQueryError as error:
+            if not error.candidates:
+                raise
+            return lazy_response(TraceExistence(exists=True))
+        spans, _ = await self._reader.outline_with_states(trace_id)
+        return lazy_response(TraceExistence(exists=len(spans) > 0))
 
     async def _outline(self, request: Request) -> Response:
         trace_id = await self._trace_id(request)

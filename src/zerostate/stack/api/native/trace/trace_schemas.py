@@ -69,6 +69,10 @@ class Outline(OutlineSummaries):
     unshared: NotRequired[list[str]]
 
 
+class TraceExistence(TypedDict):
+    exists: bool
+
+
 class Mentions(TypedDict):
     spanIds: str
 

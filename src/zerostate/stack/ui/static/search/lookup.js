@@ -1,20 +1,30 @@
 // @ts-check
-// The search box of the header: a trace ID opens its trace, and any other text is searched for.
+// The search box of the header: a trace ID opens its trace, `key=value` finds an attribute, and any
+// other text is searched for.
 
 /** @import { TimeRange } from "../base/timerange.js" */
-import { ApiError } from "../base/api.js";
 import { parseTraceId } from "../base/format.js";
 import { viewUrl } from "../base/navigation.js";
+import { quoted } from "../base/queries.js";
 import { readRange } from "../base/timerange.js";
-import { getOutline } from "../trace/api.js";
-import { findSpans } from "./api.js";
-import { wordsToTraceql } from "./conditions.js";
+import { getExistence } from "../trace/api.js";
+import { findSpans, getFields } from "./api.js";
+import { scopedFields, wordsToTraceql } from "./conditions.js";
+import { attributeField } from "./tokens.js";
 import { PAGE_SIZE, searchUrl } from "./url_state.js";
 
 /** A number or word of fewer digits may be the prefix of a trace ID by chance. */
 const MIN_UNIQUE_DIGITS = 16;
 
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
+
+/** A key and a word or a quoted phrase. A colon before a space belongs to a sentence. */
+const PAIR = /^([^\s=:"]+)(?:\s*=\s*|:)(?:"([^"]*)"|([^\s"=~][^\s"]*))$/;
+
+const NUMBER_OR_BOOLEAN = /^(-?(0|[1-9]\d*)(\.\d+)?|true|false)$/;
+
+/** TraceQL rejects larger integers. */
+const MAX_INTEGER = 2n ** 63n - 1n;
 
 /**
  * Return the URL that shows what a text stands for.
@@ -24,7 +34,7 @@ const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
  */
 export async function lookupUrl(text, signal) {
   const range = readRange(new URL(viewUrl("/search"), location.href).searchParams, Date.now());
-  const query = wordsToTraceql(text);
+  const query = (await attributeQuery(text, signal)) || wordsToTraceql(text);
   const wordsUrl = searchUrl({ query, range, show: "traces", sort: "", limit: PAGE_SIZE });
   const digits = traceDigits(text);
   const id = parseTraceId(digits || text);
@@ -35,6 +45,37 @@ export async function lookupUrl(text, signal) {
   if (await isMissing(digits, signal)) return wordsUrl;
   const isWord = isShort(digits) && (await hasSpans(query, range, signal));
   return isWord ? wordsUrl : traceUrl;
+}
+
+/**
+ * Return the query for `key=value` or `key:value`, or an empty string unless the key is stored.
+ *
+ * @param {string} text
+ * @param {AbortSignal} signal
+ */
+async function attributeQuery(text, signal) {
+  const [, key, phrase, word] = PAIR.exec(text) ?? [];
+  if (!key) return "";
+  const known = await getFields(signal).then(
+    ({ items }) => items,
+    () => /** @type {string[]} */ ([]),
+  );
+  const name = attributeField("", key);
+  if (!known.some((field) => field.slice(field.indexOf(".")) === name)) return "";
+  const tests = scopedFields(key, known).flatMap((field) =>
+    literalsOf(phrase ?? word).map((literal) => `${field} = ${literal}`),
+  );
+  return `{ ${tests.join(" || ")} }`;
+}
+
+/**
+ * Return the TraceQL literals of a value whose recorded type is unknown.
+ *
+ * @param {string} value
+ */
+function literalsOf(value) {
+  const isTooLarge = /^-?\d+$/.test(value) && BigInt(value.replace("-", "")) > MAX_INTEGER;
+  return NUMBER_OR_BOOLEAN.test(value) && !isTooLarge ? [quoted(value), value] : [quoted(value)];
 }
 
 /**
@@ -57,9 +98,9 @@ export const isShort = (digits) => digits.length < MIN_UNIQUE_DIGITS;
  * @param {AbortSignal} signal
  */
 export function isMissing(digits, signal) {
-  return getOutline(digits, signal).then(
+  return getExistence(digits, signal).then(
+    ({ exists }) => !exists,
     () => false,
-    (error) => error instanceof ApiError && error.status === 404,
   );
 }
 

@@ -1,7 +1,7 @@
 // @ts-check
 // API requests for the trace views.
 
-/** @import { Conversation, ErrorOrigin, Exchange, KeyValue, Logs, OtlpSpan, Outline, PathColumns, ResourceSpans, Scope, SpanProfile } from "../../responses.js" */
+/** @import { Conversation, ErrorOrigin, Exchange, KeyValue, Logs, OtlpSpan, Outline, PathColumns, ResourceSpans, Scope, SpanProfile, TraceExistence } from "../../responses.js" */
 /** @import { Span, Trace } from "./model.js" */
 import { getJson } from "../base/api.js";
 import { kindName, nanos } from "../base/otlp.js";
@@ -21,6 +21,13 @@ import { PROFILE_EVENT } from "./profile.js";
  * @param {string} rest
  */
 const traceApiUrl = (traceId, rest) => `/api/zs/traces/${encodeURIComponent(traceId)}/${rest}`;
+
+/**
+ * @param {string} traceId
+ * @param {AbortSignal} signal
+ * @returns {Promise<TraceExistence>}
+ */
+export const getExistence = (traceId, signal) => getJson(traceApiUrl(traceId, "exists"), signal);
 
 /**
  * @param {string} traceId
