@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, expect
+from playwright.sync_api import Browser, Page, expect
 
 from kit.export.certificates import make_certificates
 from kit.page.access import accessible
@@ -82,3 +82,15 @@ def test_step_of_the_empty_stack_sends_spans_that_the_view_notices(
         assert result.returncode == 0, result.stderr
         expect(page.get_by_role("heading", name="Overview")).to_be_visible()
         expect(page.get_by_role("main")).to_contain_text(service)
+
+
+def test_views_of_the_empty_stack_suggest_a_diagnosis(
+    page: Page, tmp_path: Path
+) -> None:
+    with StackProcess(tmp_path) as stack:
+        for view in ("services", "errors"):
+            page.goto(f"{stack.ready['ui']}/{view}")
+            expect(page.get_by_role("main")).to_contain_text(
+                "If no spans have arrived yet, run zerostate doctor"
+            )
+        page.goto("about:blank")

@@ -12,6 +12,7 @@ import { asyncSection, setTitle } from "../base/page.js";
 import { withPrefix } from "../base/prefix.js";
 import { rangePicker } from "../base/timerange.js";
 import { getAnalysis } from "../findings/refine.js";
+import { emptyRangeNotice } from "../services/empty_range.js";
 import { environmentPicker } from "../services/environment.js";
 import { readView, withParams } from "../services/urls.js";
 import { groupDetails } from "./details.js";
@@ -91,10 +92,7 @@ export function show(page) {
       return [missingGroup(page, range, linked), ...(shown.length ? [list] : [])];
     if (!shown.length && result.lagging) return incompleteNotice(result);
     if (!shown.length)
-      return [
-        notice("empty", "No error groups in this time range", h("p", {}, "Try a wider range.")),
-        ...incompleteNotice(result),
-      ];
+      return [emptyRangeNotice("No error groups in this time range"), ...incompleteNotice(result)];
     const isEstimated = shown.some(({ precision }) => precision === "estimated");
     const hint = h(
       "p",

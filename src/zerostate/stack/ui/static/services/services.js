@@ -5,13 +5,13 @@
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Graph } from "./api.js" */
 /** @import { GraphNode, ServiceGraph } from "./graph.js" */
-import { h, notice, untrustedText } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { plural } from "../base/format.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { withPrefix } from "../base/prefix.js";
 import { rangeParams, rangePicker } from "../base/timerange.js";
-import { doctorCommand } from "../home/commands.js";
 import { getGraph } from "./api.js";
+import { emptyRangeNotice } from "./empty_range.js";
 import { environmentPicker } from "./environment.js";
 import { samplingNotice } from "./sampling.js";
 import { ESTIMATE_HINT, INCOMPLETE_HINT } from "./format.js";
@@ -52,17 +52,7 @@ export function show(page) {
  */
 function drawServices(page, range, response) {
   if (!response.services.length) {
-    return notice(
-      "empty",
-      "No services in this time range",
-      h(
-        "p",
-        {},
-        "Try a wider range. If no spans have arrived yet, run ",
-        h("code", {}, doctorCommand(location.origin)),
-        " to diagnose the problem.",
-      ),
-    );
+    return emptyRangeNotice("No services in this time range");
   }
   const params = page.url.searchParams;
   const whole = graphOf(response);
