@@ -30,8 +30,8 @@ function groupCard(noun, group, { startUnixSeconds, endUnixSeconds }, outcome) {
   const { count, precision, attribute, identifiedRequests, mostAffected } = group;
   const isExact = precision === "exact";
   const range = { startMs: startUnixSeconds * 1000, endMs: endUnixSeconds * 1000, lookback: "" };
-  const heads = [attribute, "Affected", outcome[0].toUpperCase() + outcome.slice(1)].map((title, at) =>
-    h("th", { scope: "col", class: at > 0 && "n" }, title),
+  const heads = [attribute, "Affected", outcome[0].toUpperCase() + outcome.slice(1)].map(
+    (title, at) => h("th", { scope: "col", class: at > 0 && "n" }, title),
   );
   const rows = mostAffected.map(({ id, affected, failed, traces }) =>
     h(
