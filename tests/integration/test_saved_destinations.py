@@ -4,6 +4,7 @@ import asyncio
 import io
 import json
 import stat
+from contextlib import closing
 
 import httpx
 import pytest
@@ -16,7 +17,9 @@ from kit.stack.chat_server import REPLY, SECRET, chat_server
 from kit.stack.spans import T0_NS, of_service, span
 from zerostate.cli.main import main
 from zerostate.clock import SystemClock
-from zerostate.stack.alerts.addresses import pasted_destination
+from zerostate.stack.alerts.addresses import checked_destination, pasted_destination
+from zerostate.stack.alerts.saved_destinations import SavedDestinations
+from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.transports import webhook
 from zerostate.stack.alerts.transports.trial import send_tests
 from zerostate.stack.otlp import Event, SpanKind
@@ -149,3 +152,24 @@ def test_destination_of_a_stack_with_clickhouse_is_backed_up(chat, tmp_path):
             assert main(["alerts", "test", "--url", stack.ready["ui"]]) == 0
 
     assert [path for path, _ in chat.requests] == ["/hooks/"] * 2
+
+
+def test_stack_that_cannot_notify_is_degraded(chat, tmp_path):
+    SavedDestinations(tmp_path).add(
+        checked_destination("slack", "saved-slack-1", chat.url)
+    )
+    with closing(AlertStateStore(tmp_path)), StackProcess(tmp_path) as stack:
+        health = stack.get("/healthz")
+
+    assert health["status"] == "degraded"
+    assert "sends no notifications" in str(health["warnings"])
+
+
+def test_save_names_the_twin_for_one_environment(chat, tmp_path, capsys):
+    rules = tmp_path / "alerts.yaml"
+    rules.write_text(f"slack: {{url: '{chat.url}', environment: prod}}")
+    with StackProcess(tmp_path / "data", env={"ZEROSTATE_ALERTS": str(rules)}) as stack:
+        url = "--url", stack.ready["ui"]
+        assert main(["alerts", "add", chat.url, "--kind", "slack", *url]) == 0
+
+    assert "same address (slack for prod)" in capsys.readouterr().out

@@ -491,7 +491,7 @@ sections:
       body: [application/json]
       returns: TestedDestination
     /api/zs/destinations/add:
-      summary: Saves the `address` and `kind` in the body, without a test. `added` is false if a destination already has this address.
+      summary: Saves the `address` and `kind` in the body, without a test. It replaces a saved destination with this address and other credentials or another kind. `added` is false if nothing changed. `note` says if the rules file has the address for one environment.
       body: [application/json]
       returns: AddedDestination
     /api/zs/destinations/{destination}/test:

@@ -67,6 +67,8 @@ async def add_destination(address: str, kind: str, *, url: str, as_json: bool) -
         accepted = f"{test['host']} accepted a test message."
         name = saved["destination"]["name"]
         print_text([one_line(f"{accepted} {outcome} as {name}.")])
+        if saved["note"]:
+            print_text([one_line(saved["note"])])
     return EXIT_OK if saved else EXIT_ENVIRONMENT
 
 

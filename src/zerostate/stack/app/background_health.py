@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from zerostate.stack.alerts import Alerting
+from zerostate.stack.alerts.service import AlertingService
 from zerostate.stack.api.prometheus.exposition import counter, unsuffixed
 from zerostate.stack.server.periodic import PERIODIC
 
@@ -36,6 +37,17 @@ def background_warnings(alerting: Alerting | None) -> dict[str, str]:
     if unrouted := alerting.unrouted.warning():
         warnings["unrouted"] = unrouted
     return warnings
+
+
+def service_warnings(service: AlertingService) -> dict[str, str]:
+    saved = service.saved
+    if not (service.problem and (saved.destinations or saved.problem)):
+        return {}
+    # The problem quotes a path, and this endpoint needs no token.
+    return {
+        "notifications": "this stack sends no notifications, because it cannot open "
+        "the alert state; another stack may be using it"
+    }
 
 
 def background_lines(alerting: Alerting | None, *, is_open: bool) -> Iterator[str]:

@@ -20,7 +20,7 @@ from zerostate.stack.api.partial_results import PartialResults, damage_warnings
 from zerostate.stack.api.query_limits import QueryLimits
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo import tempo_routes
-from zerostate.stack.app.background_health import background_warnings
+from zerostate.stack.app.background_health import background_warnings, service_warnings
 from zerostate.stack.app.incident_health import health_fields, health_warnings
 from zerostate.stack.collector import (
     health_route,
@@ -68,6 +68,7 @@ def ui_app(
                     warnings()
                     | (overload.warnings() if overload else {})
                     | background_warnings(alerts.alerting if alerts else None)
+                    | (service_warnings(alerts) if alerts else {})
                     | (health_warnings(analyses.evaluator) if analyses else {})
                 ),
                 lambda: health_fields(analyses.evaluator) if analyses else {},

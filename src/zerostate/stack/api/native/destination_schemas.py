@@ -28,6 +28,7 @@ class TestedDestination(TypedDict):
 class AddedDestination(TypedDict):
     destination: ListedDestination
     added: bool
+    note: str | None
 
 
 class RemovedDestination(TypedDict):

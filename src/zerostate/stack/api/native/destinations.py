@@ -93,7 +93,11 @@ class DestinationsApi:
             await _read_destination(request), partial(audit_destination, request, "add")
         )
         return json_response(
-            AddedDestination(destination=self._json(destination), added=is_new)
+            AddedDestination(
+                destination=self._json(destination),
+                added=is_new,
+                note=self._service.note_on(destination) or None,
+            )
         )
 
     async def _remove(self, request: Request) -> Response:

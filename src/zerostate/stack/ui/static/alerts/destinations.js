@@ -102,12 +102,14 @@ export function destinationsCard(page, onChange) {
   const save = (body) =>
     attempt("Saving…", async () => {
       /** @type {AddedDestination} */
-      const { added, destination } = await postJson(`${PATH}/add`, page.signal, body);
+      const saved = await postJson(`${PATH}/add`, page.signal, body);
+      const { added, destination, note } = saved;
       form.reset();
       await onChange();
-      return added
+      const outcome = added
         ? `Saved as ${destination.name}.`
         : `This address is already configured as ${destination.name}.`;
+      return note ? `${outcome} ${note}` : outcome;
     });
 
   /** @param {string} name */
