@@ -35,6 +35,13 @@ _BY_SCOPE: Final = {
 }
 """By a prefix of the name of any instrumentation scope of the service."""
 
+_AGENT_SCOPE: Final = "io.opentelemetry."
+_WITH_JAVA_AGENT: Final = {
+    GapKind.LOGS: "Log through Logback, Log4j or java.util.logging, whose records the Java agent exports.",
+    GapKind.CALLS: "Use an instrumented HTTP client. If the agent loses the calls of RestClient that time out, set spring.http.clients.imperative.factory=simple.",
+}
+"""A framework with its own tracing, such as Vert.x, has no scope of the agent."""
+
 _BY_LANGUAGE: Final = {
     "go": {
         GapKind.SERVER_SPANS: "Wrap the handler with otelhttp.NewHandler, and pass the request's context to each call.",
@@ -49,8 +56,6 @@ _BY_LANGUAGE: Final = {
     "java": {
         GapKind.SERVER_SPANS: "Start the JVM with -javaagent:opentelemetry-javaagent.jar.",
         GapKind.EXCEPTIONS: "Call Span.current().recordException(error) in the exception handler.",
-        GapKind.LOGS: "Log through Logback, Log4j or java.util.logging, whose records the Java agent exports.",
-        GapKind.CALLS: "Use an instrumented HTTP client. If the agent loses the calls of RestClient that time out, set spring.http.clients.imperative.factory=simple.",
     },
     "nodejs": {
         GapKind.SERVER_SPANS: "Load @opentelemetry/instrumentation-http before the application.",
@@ -98,4 +103,7 @@ def remedy_for(kind: GapKind, scopes: Collection[str], language: str) -> str:
     for prefix, remedies in _BY_SCOPE.items():
         if kind in remedies and any(scope.startswith(prefix) for scope in scopes):
             return remedies[kind]
+    has_agent = language == "java" and any(e.startswith(_AGENT_SCOPE) for e in scopes)
+    if has_agent and kind in _WITH_JAVA_AGENT:
+        return _WITH_JAVA_AGENT[kind]
     return _BY_LANGUAGE.get(language, {}).get(kind, _GENERIC[kind])
