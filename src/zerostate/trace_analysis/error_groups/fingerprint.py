@@ -3,11 +3,13 @@
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import zip_longest
 from sys import getsizeof
 from typing import Final, NamedTuple
 
 from zerostate._base.caches import memoise
 from zerostate.trace_analysis.error_groups.stack_traces import (
+    ELIXIR_FRAME,
     MAX_LINE_CHARS,
     Frame,
     Thrown,
@@ -38,7 +40,7 @@ _VARIABLE: Final = re.compile(VARIABLE.replace("|[^ /]*", """|(?<![^ /'"])[^ /]*
 FRAME_LINE: Final = (
     r'File "[^"\n]+", line [0-9]+, in [^\n]*|\n[ \t]+at [^\n]*'
     r"|\n   [^ \n][^\n(]* [^ \n(]+\([^\n]*"
-    r"|[^ \t\n]+\.(?:e?rb|go|php)[:(][0-9]+(?::in [^ \n]*)?"
+    r"|[^ \t\n]+\.(?:e?rb|go|php|exs?)[:(][0-9]+(?::in [^ \n]*)?"
     r"|[A-Za-z0-9_$]*@[a-z-]+:[^ \n]+:[0-9]+"
     r"|(?:\n[ |]*|by: |\]: |> |\()[A-Za-z0-9_.:$]*(?:Error|Exception)"
 )
@@ -83,6 +85,9 @@ LIBRARY_FUNCTION: Final = re.compile(
     _RELEASED_FUNCTION.pattern
     + r"|^io\.(?:micronaut|smallrye)\.|\$quarkus\w*invoker\$"
     + r"|(?:_Subclass|_ClientProxy|\$Intercepted)[.$]|\.\$[\w$]+\$Definition[.$]"
+    + r"|^(?:0x[0-9a-f]+|\d+)\.\w+$"  # a lambda of the JVM, whose name ends with an address
+    + r"|^(?::|(?:Phoenix|Plug|Bandit|ThousandIsland|Ecto|DBConnection|Postgrex|Oban|Enum|Stream|Map|Keyword|Access"
+    + r"|Kernel|Task|GenServer)\.).*/\d+$"  # Elixir
 )
 
 _NO_SOURCE: Final = ("Unknown Source", "Native Method")
@@ -95,6 +100,8 @@ _UNTYPED: Final = re.compile(
 
 _COMPREHENSIONS: Final = ("<listcomp>", "<dictcomp>", "<setcomp>")
 """Python has frames for these only before version 3.12."""
+
+_RUBY_BLOCK: Final = re.compile(r"(?:block|rescue|ensure) ")
 
 _GENERATED: Final = re.compile(
     r"(?<=\$)\d+"  # JVM: lambda$run$3, Shop$2
@@ -297,7 +304,11 @@ def _root_cause(
     is_after_blank = not as_released and skip_blank_lines(message) != message
     if is_after_blank:
         message = skip_blank_lines(message)
-    chain = parse_stack_trace(stacktrace)
+    chain = (
+        []
+        if as_released and ELIXIR_FRAME.search(stacktrace)
+        else parse_stack_trace(stacktrace)
+    )
     # Node.js records the numeric code of a DOMException as its type, and Celery logs a wrapper.
     is_placeholder = _is_code(kind) or kind.endswith("ExceptionWithTraceback")
     if (
@@ -361,9 +372,28 @@ def _application_frames(
 ) -> list[Frame]:
     if as_released:
         return list(_frames_outside(frames, _RELEASED_FILE, _RELEASED_FUNCTION))
+    frames = _without_native_ruby(frames)
     own = list(_frames_outside(frames, LIBRARY_FILE, LIBRARY_FUNCTION))
     # In a build without debug information, no frame has a source.
     return [frame for frame in own if frame.path not in _NO_SOURCE] or own
+
+
+def _without_native_ruby(frames: list[Frame]) -> list[Frame]:
+    """Omit the methods of Ruby that are written in C, which have the line of their caller.
+
+    Only from version 3.4 on does their name show that they are not the application's.
+    """
+    return [
+        frame
+        for frame, caller in zip_longest(frames, frames[1:])
+        if not (
+            caller
+            and frame.path.endswith("rb")
+            and (frame.path, frame.line) == (caller.path, caller.line)
+            and frame.function != caller.function
+            and not _RUBY_BLOCK.match(frame.function)
+        )
+    ]
 
 
 def _frames_outside(

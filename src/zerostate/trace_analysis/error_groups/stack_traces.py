@@ -1,4 +1,4 @@
-"""Parsers of the stack traces of Python, the JVM, V8, Firefox, Safari, .NET, Go, Ruby and PHP."""
+"""Parsers of the stack traces of Python, the JVM, V8, Firefox, Safari, .NET, Go, Ruby, PHP and Elixir."""
 
 import re
 from collections.abc import Callable, Iterator
@@ -81,6 +81,12 @@ _PHP_HEADER: Final = re.compile(r"(?:.*?Uncaught |Next )?(.*) in (\S+):(\d+)$")
 _PHP_FRAME: Final = re.compile(
     r"#\d+ (?:(.+?)\((\d+)\)|\[internal function\]): ([^(]+)"
 )
+ELIXIR_FRAME: Final = re.compile(
+    r"^ {4}(?:\(\w+(?: [^\s)]+)?\) )?([^\s:]+\.(?:exs?|h?eex|erl))(?::(\d+))?: "
+    r"(?:anonymous fn/\d+ in )?([^\s(]+)",
+    re.MULTILINE,
+)
+"""Such as ``(shop 0.1.0) lib/shop/pay.ex:12: Shop.Pay.charge/1``."""
 
 
 def parse_stack_trace(text: str) -> list[Thrown]:
@@ -97,6 +103,7 @@ def parse_stack_trace(text: str) -> list[Thrown]:
         (_GO_LOCATION, _go),
         (_PHP_LINE, _php),
         (_RUBY_FRAME, _ruby),
+        (ELIXIR_FRAME, _elixir),
     )
     # A message may quote another runtime's stack trace. Only Python prints messages last.
     if lines and lines[0].endswith("Traceback (most recent call last):"):
@@ -284,3 +291,10 @@ def _ruby(lines: list[str]) -> list[Thrown]:
             chain.append(Thrown(f"{typed[2]}: {typed[1]}" if typed else ""))
         chain[-1].frames.append(Frame(match[2], match[4], _number(match[3])))
     return chain[::-1]
+
+
+def _elixir(lines: list[str]) -> list[Thrown]:
+    """Elixir prints the innermost frame first, and has no chains of causes."""
+    matches = filter(None, map(ELIXIR_FRAME.match, lines))
+    frames = [Frame(each[1], each[3], _number(each[2])) for each in matches]
+    return [Thrown(frames=frames)]

@@ -1,5 +1,5 @@
 // @ts-check
-// Generated from trace_analysis/readable_names.py by `make docs`; do not edit.
+// Generated from trace_analysis/labels/readable_names.py by `make docs`; do not edit.
 
 export const MAX_CHARS = 20000;
 
