@@ -8,10 +8,10 @@ import pytest
 from kit.stack import request_outcomes
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.selection.trace_sample import condition_of
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS
 from zerostate.stack.store.capabilities.analysis import SpanRange, sample_rank
 from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.traceql.parser import condition_of
 
 _END_NS = T0_NS + 3600 * 10**9
 _STACKS = (

@@ -2,11 +2,11 @@
 
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.selection.trace_sample import condition_of
 from zerostate.stack.store import TraceQuery
 from zerostate.stack.store.clickhouse.conditions import conditions
 from zerostate.stack.store.clickhouse.fields import to_clickhouse_sql
 from zerostate.stack.traceql import parse
+from zerostate.stack.traceql.parser import condition_of
 
 _NEVER = " || ".join(f"span.absent{number} = {number}" for number in range(8))
 

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.parametrize(
 
 _RANGE = {"start": T0_NS, "end": T0_NS + 120 * 10**9}
 _GET = {"http.request.method": "GET"}
+_CONNECT = {"rpc.system": "connect_rpc"}
 _CANCELLED = "context canceled"
 
 
@@ -39,6 +40,10 @@ def _tower(status, path="/a/7x?page=2"):
         events.append(Event(T0_NS, "finished", (("status", status),)))
     facts = {"method": "GET", "uri": path, "version": "HTTP/1.1"}
     return {"kind": SpanKind.INTERNAL, "facts": facts, "events": events}
+
+
+def _consumer(**fields):
+    return {"kind": SpanKind.CONSUMER, **fields}
 
 
 def _grpc(code):
@@ -115,6 +120,39 @@ _SENDERS = {
                 {"facts": {"error": True}},
             ],
             "rejected": [{"facts": http("0") | {"response_flags": "DC"}, "error": ""}],
+        },
+    ),
+    "status Ok": (
+        "GET /a",
+        "GET /a",
+        {
+            "succeeded": [{"facts": http(503), "is_ok": True}],
+            "failed": [{"facts": http(502)}, _micrometer("500") | {"is_ok": True}],
+        },
+    ),
+    "consumer": (
+        "process jobs",
+        "process jobs",
+        {
+            "succeeded": [
+                _consumer(),
+                _consumer(events=_thrown("Handled"), is_ok=True),
+                _consumer(events=_thrown("Retried"), facts={"celery.state": "SUCCESS"}),
+            ],
+            "failed": [
+                _consumer(events=_thrown("Error")),
+                _consumer(facts={"error.type": "TimeoutError"}),
+            ],
+        },
+    ),
+    "connect": (
+        "shop.Shop/Get",
+        "shop.Shop/Get",
+        {
+            "succeeded": [{"facts": _CONNECT, "events": _thrown("Handled")}],
+            "failed": [
+                {"facts": _CONNECT | {"rpc.connect_rpc.error_code": "internal"}}
+            ],
         },
     ),
     "grpc": (
@@ -262,6 +300,28 @@ def test_unanswered_call_names_its_callee(with_store, facts):
     assert [each["title"] for each in body["groups"]] == [
         "No response from backend to api"
     ]
+
+
+def test_requests_with_only_the_type_of_an_exception_are_grouped_by_it(with_store):
+    spans = Recording()
+    kinds = ["Shop.Declined", "Shop.Declined", "System.TimeoutException", "500"]
+    for kind in kinds:
+        spans.add("api GET /a", 1, facts=http(500) | {"error.type": kind}, error="")
+
+    async def check(views):
+        groups = (await views.get("errors"))["groups"]
+        return {
+            e["message"]: (e["count"], await views.traces(e["traceql"])) for e in groups
+        }
+
+    groups = _examine(with_store, spans, check)
+
+    assert {message: count for message, (count, _) in groups.items()} == {
+        "Shop.Declined (HTTP 500)": 2,
+        "System.TimeoutException (HTTP 500)": 1,
+        "HTTP 500": 1,
+    }
+    assert len(groups["Shop.Declined (HTTP 500)"][1]) == 2
 
 
 def test_request_without_an_end_lasts_as_long_as_its_spans(with_store):

@@ -11,7 +11,8 @@ from kit.stack.response_schemas import checked_client
 from kit.stack.spans import T0_NS
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.pipelines import Pipelines, parse_configuration
-from zerostate.stack.selection.trace_sample import Window, condition_of
+from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.traceql.parser import condition_of
 from zerostate.trace_analysis.reading.service_names import spelling_condition
 
 _PAGE = Path(__file__).parents[2] / "docs/reference/requests.md"

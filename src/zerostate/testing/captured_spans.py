@@ -150,6 +150,7 @@ def _analysed(span: ReadableSpan) -> AnalysedSpan:
         with_event_facts(span.attributes or {}, of_events),
         (span.status.description or "") if is_marked else None,
         span.instrumentation_scope.name if span.instrumentation_scope else "",
+        is_ok=span.status.status_code is StatusCode.OK,
     )
     service = str(span.resource.attributes.get("service.name", ""))
     return AnalysedSpan.of(timed, service, sent)

@@ -16,6 +16,7 @@ def analysed_span(span: TraceSpan) -> AnalysedSpan:
         with_event_facts(span.attributes, of_events),
         span.status_message if span.status == "ERROR" else None,
         span.scope,
+        is_ok=span.status == "OK",
     )
     return AnalysedSpan.of(timed_span(span), span.service, sent)
 

@@ -2,6 +2,7 @@
 
 import re
 from pathlib import Path
+from urllib.parse import urlencode
 
 import pytest
 from playwright.sync_api import Browser, Locator, Page, expect
@@ -65,6 +66,20 @@ def test_query_builder_and_editor_stay_in_sync(page: Page, ui: str) -> None:
     expect(page.get_by_label("Service")).to_be_disabled()
     page.get_by_role("button", name="Reset query").click()
     expect(query(page)).to_have_value("{ }")
+
+
+def test_label_of_a_figure_can_be_narrowed_and_removed(page: Page, ui: str) -> None:
+    service = 'resource.service.name = "page-executor"'
+    failed = f"{service} && work:outcome = failed"
+    page.goto(f"{ui}/search?{urlencode({'traceql': f'{{ {failed} }}'})}")
+    labels = page.get_by_role("list", name="Selected filters")
+    expect(labels).to_contain_text("Failed requests and jobs of page-executor")
+    accessible(page)
+    page.get_by_label("Min span duration").fill("1ms")
+    expect(query(page)).to_have_value(f"{{ {failed} && duration >= 1ms }}")
+    labels.get_by_role("button").click()
+    expect(query(page)).to_have_value(f"{{ {service} && duration >= 1ms }}")
+    expect(labels).to_be_hidden()
 
 
 def test_words_find_traces_from_builder_and_editor(page: Page, ui: str) -> None:

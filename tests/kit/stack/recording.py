@@ -40,6 +40,7 @@ class Recording:
         events=(),
         links=(),
         weight=1,
+        is_ok=False,
         is_exported=True,
     ):
         """Record a span. `name` is the service and the operation, and `error` a message."""
@@ -47,6 +48,7 @@ class Recording:
         self._count += 1
         # Multiplied, so that the ids are spread over the buckets of a sample.
         new_trace_id = trace_id(self._count * 40_503)
+        success = Status(code=StatusCode.OK) if is_ok else _UNSET
         new = Span(
             trace_id=parent.trace_id if parent else new_trace_id,
             span_id=span_id(self._count),
@@ -59,7 +61,7 @@ class Recording:
             attributes=tuple(dict(facts).items()),
             events=tuple(events),
             links=tuple(links),
-            status=_UNSET if error is None else Status(code=_FAILED, message=error),
+            status=success if error is None else Status(code=_FAILED, message=error),
         )
         if is_exported:
             origin = service, tuple((self._resource | dict(resource)).items())

@@ -149,7 +149,7 @@ class TraceTools:
     ) -> str:
         """Search for traces, newest first.
 
-        traceql: a TraceQL span filter, such as { status = error },
+        traceql: a TraceQL span filter, such as { work:outcome = failed } for failed requests and jobs,
         { resource.service.name = "shop" && duration > 100ms } or
         { span.http.status_code >= 500 }. { contains("ZX4711") } finds text in any
         name, attribute or exception. Empty matches all traces.

@@ -5,24 +5,25 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeAlias, cast
+from typing import Final, TypeAlias
 
 from zerostate.stack.comparison.schemas import (
     CallMetrics,
     OperationChange,
     OperationChanges,
 )
-from zerostate.stack.selection import request_conditions
 from zerostate.stack.selection.span_set import SpanSet
-from zerostate.stack.selection.trace_sample import condition_of
 from zerostate.stack.selection.unmarked_failures import unmarked_failures
 from zerostate.stack.store import Labels, Reader
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.evaluation.matching import all_of
+from zerostate.stack.store.evaluation.span_classes import SpanClasses
 from zerostate.stack.store.model.coverage import Coverage
+from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Expression,
@@ -38,6 +39,7 @@ from zerostate.stack.traceql.syntax import (
 from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.statistics import is_increase
 from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
+from zerostate.trace_analysis.reading.signs import Sign
 from zerostate.units import NS_PER_S
 
 MAX_OPERATIONS: Final = 100
@@ -61,6 +63,11 @@ _COUNTS: Final = MetricsFunction(
 _QUANTILES: Final = MetricsFunction(
     "quantile_over_time", Field(Intrinsic.DURATION), (0.5, 0.95), _OPERATION
 )
+
+_HIDDEN: Final = (
+    Sign.IMPLIED_FAILURE | Sign.DEPARTURE | Sign.INNER_FAILURE | Sign.LONG_OPERATION
+)
+"""A trace without these has no request whose outcome differs from its status."""
 
 _MAX_CLASSIFIED_TRACES: Final = 1_000
 """Of more traces that may hide a failure, a sample of this size is read."""
@@ -125,9 +132,11 @@ async def _calls_of(reader: Reader, spans: SpanSet) -> Mapping[Operation, Calls]
         counts[key] += count
         errors[key] += count if status == "error" else 0
     rejected: Counter[Operation] = Counter()
-    condition = request_conditions.rejected(is_respelled=True)
-    declined = await _counts_where(reader, spans, condition)
-    failed, withdrawn, is_estimate = await _hidden_outcomes(reader, spans)
+    everything = SpanRange(None, spans.times[0], spans.times[1] - 1)
+    classes = await adapt_reader(reader).analysis.classes(everything, DEFAULT_TIMEOUT_S)
+    declined = await _counts_where(reader, spans, classes.condition(Sign.REJECTION))
+    failed, withdrawn, is_estimate = await _hidden_outcomes(reader, spans, classes)
+    is_estimate |= not classes.covers(Sign.REJECTION | _HIDDEN)
     for key, status, count in (*declined, *withdrawn):
         rejected[key] += count
         errors[key] -= count if status == "error" else 0
@@ -157,9 +166,12 @@ async def _calls_of(reader: Reader, spans: SpanSet) -> Mapping[Operation, Calls]
     }
 
 
-async def _counts_where(reader: Reader, spans: SpanSet, text: str) -> _Counts:
-    """Count the spans of a set that match a condition, by operation and status."""
-    condition = cast("Expression", condition_of(text))
+async def _counts_where(
+    reader: Reader, spans: SpanSet, condition: Expression | None
+) -> _Counts:
+    """Count the spans of a set that match a condition, by operation and status. None matches no span."""
+    if condition is None:
+        return []
     query = restricted(spans.spans, condition) or Pipeline(
         spans.spans, (Filter(condition),)
     )
@@ -168,14 +180,15 @@ async def _counts_where(reader: Reader, spans: SpanSet, text: str) -> _Counts:
 
 
 async def _hidden_outcomes(
-    reader: Reader, spans: SpanSet
+    reader: Reader, spans: SpanSet, classes: SpanClasses
 ) -> tuple[_Counts, _Counts, bool]:
     """Count the spans of a set whose status does not show the outcome of their request.
 
     Returns:
         The counts of failed and of withdrawn requests, and whether they are estimates.
     """
-    condition = condition_of(request_conditions.may_change_outcome())
+    if (condition := classes.condition(_HIDDEN)) is None:
+        return [], [], False
     deciding = SpanRange(condition, spans.times[0], spans.times[1] - 1)
     listed, is_cut = await adapt_reader(reader).analysis.failed_traces(
         deciding, MAX_FAILED_TRACES, _CLASSIFICATION_TIMEOUT_S
@@ -190,7 +203,7 @@ async def _hidden_outcomes(
             columns = zip(*ids[first : first + _MAX_IDS], strict=True)
             traces, own = ("|".join(sorted(set(map(bytes.hex, e)))) for e in columns)
             text = f'trace:id =~ "{traces}" && span:id =~ "{own}"'
-            counts += await _counts_where(reader, spans, text)
+            counts += await _counts_where(reader, spans, condition_of(text))
         return [(key, status, number * stride) for key, status, number in counts]
 
     is_estimate = is_cut or found.is_truncated or stride > 1

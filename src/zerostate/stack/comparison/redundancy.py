@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from zerostate.stack.comparison.attribute_comparison import Counts
-from zerostate.stack.traceql.syntax import Attribute, Expression, operands
+from zerostate.stack.traceql.syntax import Attribute, Expression, Intrinsic, operands
 from zerostate.stack.traceql.tree import fields_in, join
 from zerostate.trace_analysis.reading.service_names import (
     ENVIRONMENT_KEYS,
@@ -19,6 +19,13 @@ from zerostate.trace_analysis.reading.tables.conventions import (
 _SERVICE: Final = frozenset(("service.name", NAMESPACE_KEY, *ENVIRONMENT_KEYS))
 _IDENTITY: Final = _SERVICE | {"name", "kind", *ROUTE}
 """Fields that identify a service or an operation."""
+
+_STORED: Final = {
+    Intrinsic.OUTCOME: "status",
+    Intrinsic.WORK_OUTCOME: "status",
+    Intrinsic.WORK_KIND: "kind",
+    Intrinsic.WORK_NAME: "name",
+}
 
 
 def scopes(condition: Expression | None) -> Iterator[tuple[Expression, Expression]]:
@@ -80,8 +87,10 @@ def redundancy_test(
 
 
 def field_names(condition: Expression | None) -> set[str]:
-    """Return the unscoped names of the fields that a condition references."""
+    """Return the unscoped names of the fields that a condition references, or infers from."""
     return {
-        each.name if isinstance(each, Attribute) else str(each)
+        each.name
+        if isinstance(each, Attribute)
+        else _STORED.get(each.intrinsic, str(each))
         for each in fields_in(condition)
     }

@@ -14,7 +14,6 @@ from zerostate.stack.store.capabilities.span_samples import BUCKETS, SpanSamples
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.queries.span_samples import Converted, joined
 from zerostate.trace_analysis.incidents.measure.statement_counts import StatementCounts
-from zerostate.trace_analysis.incidents.shared.thresholds import MAX_REQUEST_S
 from zerostate.trace_analysis.reading.columns.spans import Spans
 from zerostate.units import NS_PER_S
 
@@ -50,7 +49,6 @@ async def count_period(
     samples: SpanSamples,
     sample: Spans,
     times_s: range,
-    margin_s: int,
     starts_ns: range | None = None,
 ) -> Counts:
     """Count the statements and requests that start in `times_s`, by step.
@@ -63,9 +61,7 @@ async def count_period(
     first_s = times_s.start
     for step_s in (each for each in sample.cut_steps_s if each < times_s.stop):
         if sum(len(each.rows) for each in pending.values()) >= _MAX_PENDING_SPANS:
-            counts = await asyncio.to_thread(
-                _count, sample, pending, margin_s, starts_ns
-            )
+            counts = await asyncio.to_thread(_count, sample, pending, starts_ns)
             parts.append(counts.during(range(first_s, step_s)))
             first_s = max(first_s, step_s)
             pending = {}
@@ -75,22 +71,20 @@ async def count_period(
             pending[step_s] = await samples.of_range(first_ns, last_ns, BUCKETS)
 
     def total() -> Counts:
-        rest = _count(sample, pending, margin_s, starts_ns).during(
-            range(first_s, times_s.stop)
-        )
+        rest = _count(sample, pending, starts_ns).during(range(first_s, times_s.stop))
         return Counts.join([*parts, rest]) if parts else rest
 
     return await asyncio.to_thread(total)
 
 
 def _count(
-    sample: Spans, steps: Mapping[int, Spans], margin_s: int, starts_ns: range | None
+    sample: Spans, steps: Mapping[int, Spans], starts_ns: range | None
 ) -> Counts:
     """Count a sample in which some steps are replaced."""
     if steps:
         sample = joined([_copy(sample, steps.keys()), *map(_copy, steps.values())])
     with CPU_LIMITER:
-        spans = sample.detached(margin_s, MAX_REQUEST_S)
+        spans = sample.detached()
         is_counted = np.ones(len(spans.rows), bool)
         if starts_ns is not None:
             is_counted = spans.start_in(starts_ns)

@@ -20,7 +20,6 @@ from zerostate.trace_analysis.reading.columns.arrays import combine, encode
 from zerostate.trace_analysis.reading.columns.requests import RequestColumns
 from zerostate.trace_analysis.reading.columns.spans import MAX_TIME_S, Array, Spans
 from zerostate.trace_analysis.reading.requests import Outcome, Work
-from zerostate.trace_analysis.reading.roles import DROPPED
 from zerostate.trace_analysis.reading.service_names import qualified_name
 from zerostate.trace_analysis.reading.span_kind import Kind
 from zerostate.units import NS_PER_S
@@ -61,12 +60,10 @@ class View(IntFlag):
 
 
 class Inference(IntFlag):
-    """How a request differs from its stored span, so that the query for it needs more terms."""
+    """How a request differs from its stored span. Earlier releases also stored the bits 1 and 4."""
 
     NONE = 0
-    RESPELLED = 1
     IMPLIED_FAILURE = 2
-    WITHDRAWN = 4
 
 
 class Key(NamedTuple):
@@ -148,12 +145,11 @@ class RequestCounts:
         is_estimate = (rows["weight"] != 1) | (rows["time_s"] >= MAX_TIME_S)
         recorded = encode((each.recorded_name for each in spans.shapes), names)
         columns += rows["origin"], is_estimate, recorded[rows["shape"]]
-        inferences = _inferences(spans, requests, at)
-        is_call = views == View.CALL
-        inferences[is_call] |= _inferences(
-            spans, requests, requests.parents[at[is_call]]
+        is_implied = spans.column("is_implied_failure", bool)
+        has_implied = is_implied[at] | (
+            (views == View.CALL) & is_implied[requests.parents[at]]
         )
-        columns.append(inferences)
+        columns.append(has_implied * int(Inference.IMPLIED_FAILURE))
         examples, groups = combine(*columns)
         fields = zip(*(each[examples].tolist() for each in columns), strict=True)
         keys: dict[Key, int] = {}
@@ -397,16 +393,6 @@ def _times_s(spans: Spans, requests: RequestColumns) -> Array:
     elapsed_s = starts_s[inner] + times_s[inner] - starts_s[entries]
     np.maximum.at(times_s, entries, np.minimum(elapsed_s, MAX_TIME_S))
     return times_s
-
-
-def _inferences(spans: Spans, requests: RequestColumns, at: Array) -> Array:
-    of_shapes = [
-        Inference.RESPELLED * (each.is_respelled or each.rejection == DROPPED)
-        | Inference.IMPLIED_FAILURE * each.is_implied_failure
-        for each in spans.shapes
-    ]
-    own = np.array(of_shapes, int)[spans.rows["shape"][at]]
-    return np.asarray(own | requests.is_excused[at] * int(Inference.WITHDRAWN))
 
 
 def _of_requests(

@@ -19,13 +19,13 @@ from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
 from zerostate.trace_analysis.incidents.measure.network_tasks import charges_with_tasks
 from zerostate.trace_analysis.incidents.measure.summaries import with_shared_operations
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
-from zerostate.trace_analysis.incidents.shared.thresholds import MAX_REQUEST_S
-from zerostate.trace_analysis.reading.columns.spans import Spans, roots
+from zerostate.trace_analysis.reading.columns.spans import (
+    MARGIN_S,
+    MAX_REQUEST_S,
+    Spans,
+    roots,
+)
 from zerostate.units import NS_PER_S
-
-MARGIN_S: Final = 10
-"""Spans this close to a request can belong to it, despite clock skew or a late start."""
-
 
 _MAX_BATCH_SPANS: Final = 120_000
 _MAX_BATCH_MINUTES: Final = 720
@@ -150,7 +150,7 @@ class SpanReader:
         period_s = range(batch[0] * 60, batch[-1] * 60 + 60)
         with self._problems.isolate(MEASUREMENT):
             spans = await self._whole_requests(period_s.start, period_s.stop, counts)
-            counted = await count_period(self._samples, spans, period_s, MARGIN_S)
+            counted = await count_period(self._samples, spans, period_s)
             return Reading(Charges.join([]), counted)
         # This finds the minutes at fault, and keeps the others.
         return await self.read(batch, counts)
@@ -163,9 +163,7 @@ class SpanReader:
         counted = Counts.missing(period_s)
         with self._problems.isolate(MEASUREMENT):
             spans = await self._sample_of_minute(minute, state)
-            counted = await count_period(
-                self._samples, spans, period_s, MARGIN_S, starts_ns
-            )
+            counted = await count_period(self._samples, spans, period_s, starts_ns)
         return Reading(Charges.join([]), counted)
 
     async def _sample_of_minute(self, minute: int, state: FeedState) -> Spans:
@@ -196,7 +194,7 @@ class SpanReader:
         period_s = range(first_s, end_s)
         counted = Counts.missing(period_s)
         with self._problems.isolate(MEASUREMENT):
-            counted = await count_period(self._samples, spans, period_s, MARGIN_S)
+            counted = await count_period(self._samples, spans, period_s)
 
         def measure() -> Reading:
             with CPU_LIMITER:
@@ -274,7 +272,7 @@ def _measurable(spans: Spans, problems: Problems) -> Charges:
     while pending and attempts < _MAX_ATTEMPTS:
         part, attempts = pending.popleft(), attempts + 1
         with problems.isolate(MEASUREMENT):
-            parts.append(charges_with_tasks(part.detached(MARGIN_S, MAX_REQUEST_S)))
+            parts.append(charges_with_tasks(part.detached()))
             continue
         # The traces that fail are usually alike, so each kind of root is tried separately.
         tops = part.rows.take(roots(part.parents))

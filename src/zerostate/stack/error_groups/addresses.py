@@ -6,10 +6,10 @@ from typing import Final, final
 
 from zerostate._base.caches import LruCache
 from zerostate.stack.otlp import AnyValue, SpanKind
-from zerostate.stack.selection.trace_sample import condition_of
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import Reader, Trace, TraceQuery
 from zerostate.stack.store.evaluation.matching import all_of
+from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,

@@ -7,7 +7,7 @@ import numpy as np
 
 from zerostate.stack.otlp import Status, StatusCode
 from zerostate.stack.store import StoredSpan
-from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.stack.store.model.span_records import columns_of
 from zerostate.stack.store.model.standard_spans import facts_of, standard_span
 from zerostate.trace_analysis.reading.columns.requests import RequestColumns
 from zerostate.trace_analysis.reading.requests import (

@@ -28,9 +28,9 @@ from zerostate.stack.error_groups.task_errors import (
     program_error,
     without_cancelled_tasks,
 )
-from zerostate.stack.otlp import AnyValue, Attributes, SpanKind, StatusCode
+from zerostate.stack.otlp import AnyValue, Attributes, Span, SpanKind, StatusCode
 from zerostate.stack.selection.fitting import fitting_records, fitting_traces
-from zerostate.stack.selection.trace_sample import MAX_READ_SPANS, condition_of
+from zerostate.stack.selection.trace_sample import MAX_READ_SPANS
 from zerostate.stack.store import (
     LogQuery,
     LogReader,
@@ -43,6 +43,7 @@ from zerostate.stack.store.context.result_memory import ResultTooLargeError, lim
 from zerostate.stack.store.model.outlines import outlines_of
 from zerostate.stack.store.queries.outlines import OUTLINE_BYTES
 from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
 from zerostate.trace_analysis.error_groups.fingerprint import (
     MAX_FRAMES,
@@ -52,7 +53,11 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
 )
 from zerostate.trace_analysis.error_groups.stack_traces import Frame
 from zerostate.trace_analysis.labels.peer_names import recorded_names, with_names
-from zerostate.trace_analysis.reading.call_status import Fault, status_of
+from zerostate.trace_analysis.reading.call_status import (
+    Fault,
+    exception_type_of,
+    status_of,
+)
 from zerostate.trace_analysis.reading.tables import conventions as keys
 from zerostate.trace_analysis.reading.tables.conventions import first_text
 from zerostate.trace_analysis.runs.call_sites import stack_of
@@ -89,7 +94,7 @@ class TraceError(NamedTuple):
         stored: The origin span as it was sent, if `row` differs; see `judged_spans`.
         literal: The diagnosis of release 0.6.0, which read spans as they were sent, if it may differ.
         is_from_record: Whether `exception` stands for a log record without an exception.
-        unnamed: The origin without the recorded name of a peer, as releases up to 0.6.0 had it.
+        unnamed: The origin without the recorded name of a peer or type of an error, as earlier releases had it.
     """
 
     origin: ErrorOrigin
@@ -296,7 +301,7 @@ class ErrorDiagnoser:
         program = await program_error(row, outlines, load)
         needs_callers = is_call and not (caller or root.frames)
         callers = await _callers(row, root, load) if needs_callers else root.frames
-        named = _with_peer_name(result, row)
+        named = _with_peer_name(_with_error_type(result, span, root), row)
         return TraceError(
             named,
             caller,
@@ -371,6 +376,15 @@ class ErrorDiagnoser:
         if name := await self.addresses.resolve(attributes, call.start_ns):
             return name
         return min(orphaned) if len(orphaned) == 1 else None
+
+
+def _with_error_type(origin: ErrorOrigin, span: Span, root: RootCause) -> ErrorOrigin:
+    """Name the exception of which a request records only the type, as ASP.NET Core does."""
+    kind = exception_type_of(dict(span.attributes))
+    has_message = root.text or message_key(origin["message"])
+    if span.kind == SpanKind.CLIENT or has_message or not kind:
+        return origin
+    return origin | {"message": shortened(f"{kind} ({origin['message']})")}
 
 
 def _with_peer_name(origin: ErrorOrigin, row: StoredSpan) -> ErrorOrigin:

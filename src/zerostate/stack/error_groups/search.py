@@ -32,12 +32,10 @@ from zerostate.stack.error_groups.logged_errors import (
 from zerostate.stack.error_groups.origin import ErrorDiagnoser, TraceError
 from zerostate.stack.error_groups.signature import Failure, user_hash
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.stack.selection import request_conditions
 from zerostate.stack.selection.fitting import fitting_traces
 from zerostate.stack.selection.trace_sample import (
     MAX_READ_SPANS,
     Window,
-    condition_of,
     in_batches,
     within_budget,
 )
@@ -49,14 +47,20 @@ from zerostate.stack.store.aggregates.failure_shapes import (
     user_of,
 )
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.stack.store.capabilities.analysis import TraceSize
+from zerostate.stack.store.capabilities.analysis import (
+    FailedTraces,
+    SpanRange,
+    TraceSize,
+)
 from zerostate.stack.store.context.result_memory import TooManySpansError, attempt
+from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.traceql.parser import condition_of
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
-from zerostate.trace_analysis.reading import conditions as senders
 from zerostate.trace_analysis.reading.requests import MIN_ABANDONED_NS
+from zerostate.trace_analysis.reading.signs import Sign
 from zerostate.trace_analysis.reading.tables.conventions import first_text
 
 MAX_EXACT_TRACES: Final = 100
@@ -88,8 +92,8 @@ _DIAGNOSIS: Final = "the diagnosis of an error"
 """If it raises an exception, the cause stays unknown, and the other errors are still found."""
 
 _FAILED: Final = condition_of("status = error")
-_IMPLIED: Final = condition_of(senders.may_imply_failure())
-_MAY_BE_ABANDONED: Final = condition_of(request_conditions.may_be_abandoned())
+_UNMARKED: Final = condition_of("status != error")
+_LONG: Final = condition_of(f"kind != client && duration >= {MIN_ABANDONED_NS}ns")
 
 
 class Part(NamedTuple):
@@ -181,14 +185,12 @@ class FailureSearch:
         self, window: Window, parts: Sequence[Part], marked: pa.Table
     ) -> tuple[pa.Table, bool]:
         """Add the traces whose spans may have failed without an error status, and say if any are missing."""
-        spans = window.spans(_IMPLIED)
+        spans = window.spans(_UNMARKED)
         starts_ns = [e.marked_until_ns for e in parts if e.marked_until_ns < e.end_ns]
         if not starts_ns:
             return marked, False
         spans = spans._replace(first_ns=max(spans.first_ns, min(starts_ns)))
-        table, is_cut = await self._analysis.failed_traces(
-            spans, MAX_FAILED_TRACES, SEARCH_TIMEOUT_S
-        )
+        table, is_cut = await self._with_sign(spans, Sign.IMPLIED_FAILURE)
         if not len(table):
             return marked, is_cut
         return await asyncio.to_thread(merge_failed_traces, [marked, table]), is_cut
@@ -199,8 +201,8 @@ class FailureSearch:
         """Add the traces whose requests were abandoned, and say if any may be missing."""
         if not any(map(_may_be_slow_operation, window.rows)):
             return marked, False
-        table, is_cut = await self._analysis.failed_traces(
-            window.spans(_MAY_BE_ABANDONED), MAX_FAILED_TRACES, SEARCH_TIMEOUT_S
+        table, is_cut = await self._with_sign(
+            window.spans(_UNMARKED, _LONG), Sign.LONG_OPERATION
         )
         if not len(table):
             return marked, is_cut
@@ -212,6 +214,16 @@ class FailureSearch:
         return await asyncio.to_thread(
             merge_failed_traces, parts
         ), is_cut or found.is_truncated
+
+    async def _with_sign(self, spans: SpanRange, sign: Sign) -> FailedTraces:
+        classes = await self._analysis.classes(spans, SEARCH_TIMEOUT_S)
+        table, is_cut = SCHEMA.empty_table(), False
+        if (condition := classes.condition(sign)) is not None:
+            spans = spans._replace(condition=all_of(spans.condition, condition))
+            table, is_cut = await self._analysis.failed_traces(
+                spans, MAX_FAILED_TRACES, SEARCH_TIMEOUT_S
+            )
+        return table, is_cut or not classes.covers(sign)
 
     def _diagnoser(self, window: Window) -> ErrorDiagnoser:
         """Repeated searches share the service at each address, whose lookup is slow."""

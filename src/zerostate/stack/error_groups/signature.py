@@ -1,7 +1,7 @@
 """The parts of a diagnosis that group it with others and find them with TraceQL."""
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple, Self
 
 from zerostate.semconv.attributes import STDERR
@@ -20,10 +20,10 @@ from zerostate.stack.error_groups.messages import (
 )
 from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.error_groups.schemas import ErrorOrigin, Impact
-from zerostate.stack.otlp import AnyValue, Span, SpanKind, StatusCode
+from zerostate.stack.otlp import AnyValue, SpanKind, StatusCode
 from zerostate.stack.otlp.model import kind_name
-from zerostate.stack.selection import request_conditions
-from zerostate.stack.selection.trace_sample import Window, quoted
+from zerostate.stack.selection.request_queries import FAILED_SPAN
+from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import StoredSpan
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.model.sampling_weight import weight_of
@@ -35,22 +35,22 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     message_pattern,
     root_cause,
 )
-from zerostate.trace_analysis.reading import conditions as senders
 from zerostate.trace_analysis.reading.call_status import http_status
 from zerostate.trace_analysis.reading.error_records import is_error_event
 from zerostate.trace_analysis.reading.identities import is_identity
+from zerostate.trace_analysis.reading.named_spans import renamed_to
+from zerostate.trace_analysis.reading.query_text import any_of, field_of, quoted
 from zerostate.trace_analysis.reading.requests import ABANDONED
-from zerostate.trace_analysis.reading.roles import min_wait_s, operation_name
+from zerostate.trace_analysis.reading.roles import operation_name
 from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
 from zerostate.trace_analysis.reading.standard_form import Ending, ending_of
 from zerostate.trace_analysis.reading.tables.conventions import (
-    RPC_STATUS,
+    ERROR_TYPE,
     STATUS_KEYS,
     URL,
-    first_of,
     first_text,
 )
-from zerostate.units import NS_PER_S
+from zerostate.trace_analysis.reading.tables.dialects import STATUS_SPELLINGS
 
 _NUMBER: Final = re.compile(r"\b(?:0x)?[0-9a-f]{8,}\b|(?<![A-Za-z_])[0-9]+")
 _ERROR_CLASS: Final = re.compile(ERROR_CLASS)
@@ -78,18 +78,15 @@ class Signature(NamedTuple):
         service = Service.of(row.origin.resource)._replace(environment="")
         if cause.row.span.status.message == ABANDONED and cause.stored:
             return cls(
-                service, span.name, span.kind, request_conditions.may_be_abandoned(), ""
+                service, span.name, span.kind, f"status != error && {FAILED_SPAN}", ""
             )
         terms = [
             f"status {'=' if span.status.code == StatusCode.ERROR else '!='} error"
         ]
-        terms += (
-            f"span.{key} = {quoted(code) if isinstance(code, str) else code}"
-            for key in STATUS_KEYS
-            if isinstance(code := attributes.get(key), int | str)
-            and not isinstance(code, bool)
-        )
-        terms += _terms_of_standard_form(cause.row, span)
+        is_named_by_type = cause.unnamed and cause.lacks_message
+        codes = (*STATUS_KEYS, ERROR_TYPE) if is_named_by_type else STATUS_KEYS
+        terms += _equalities(attributes, codes)
+        terms += _terms_of_standard_form(cause.row, row)
         field, message = "statusMessage", span.status.message
         events = [dict(event.attributes) for event in exception_events(span)]
         if message and events:
@@ -143,28 +140,26 @@ class Signature(NamedTuple):
         return list(filter(None, [*terms, self.error, self.message]))
 
 
-def _terms_of_standard_form(row: StoredSpan, stored: Span) -> Iterator[str]:
+def _terms_of_standard_form(row: StoredSpan, stored: StoredSpan) -> Iterator[str]:
     """Yield the conditions that tell a span from others with its stored name and status."""
-    standard = row.span
-    if ending_of(facts_of(row)) is Ending.CALLER_LEFT:
-        # Withdrawn requests have the same error.
-        limit_ns = round(min_wait_s(dict(standard.attributes)) * NS_PER_S)
-        if stored.duration_ns >= limit_ns:
-            yield f"duration >= {limit_ns}ns"
-    if standard.name != stored.name:
-        yield from filter(None, [senders.renamed_to(operation_name(standard.name))])
+    standard, sent = row.span, facts_of(stored)
+    if standard.name != sent.name:
+        yield from filter(None, [renamed_to(operation_name(standard.name))])
     status = http_status(dict(standard.attributes))
-    if status and status != http_status(dict(stored.attributes)):
-        yield senders.spelled_status(status)
-    if standard.status.code != stored.status.code and not status:
-        if stored.kind == SpanKind.CLIENT:
-            yield senders.failed_call()
-        elif exception_events(stored) and not first_of(
-            dict(stored.attributes), RPC_STATUS
-        ):
-            yield senders.no_response()
-        else:
-            yield senders.failed_request()
+    if status and status != http_status(sent.attributes):
+        yield any_of(_equalities(sent.attributes, STATUS_SPELLINGS))
+    is_implied = standard.status.code != stored.span.status.code and not status
+    # Withdrawn requests have the same error as those whose caller gave up.
+    if is_implied or ending_of(facts_of(row)) is Ending.CALLER_LEFT:
+        yield FAILED_SPAN
+
+
+def _equalities(attributes: Mapping[str, object], keys: Iterable[str]) -> Iterator[str]:
+    for key in keys:
+        if isinstance(value := attributes.get(key), str):
+            yield f"{field_of(key)} = {quoted(value)}"
+        elif type(value) is int:
+            yield f"{field_of(key)} = {value}"
 
 
 class Failure(NamedTuple):

@@ -7,10 +7,10 @@ from typing import Final, TypeAlias
 
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
-from zerostate.stack.selection.request_queries import Scope
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import Durations, OperationMetrics
 from zerostate.stack.store.model.service_identity import Service
+from zerostate.trace_analysis.reading.named_spans import may_name, recorded_as
 from zerostate.trace_analysis.reading.roles import operation_name
 
 _MIN_REQUEST_RATIO: Final = 0.9
@@ -54,7 +54,7 @@ def endpoint_condition(window: Window, operation: Operation) -> str:
         row.identity == service and operation_name(row.operation) == name
         for row in window.rows
     )
-    has_name = Scope("", is_respelled=not is_recorded).named(name)
+    has_name = recorded_as(name) if is_recorded else may_name(name)
     return (
         f"{window.of_service(service)} && {has_name}"
         f" && kind = {kind_name(kind)} && status != error"

@@ -15,8 +15,8 @@ from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import StoredSpan, Trace
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
-from zerostate.stack.store.capabilities.span_samples import columns_of
 from zerostate.stack.store.model.service_identity import Service
+from zerostate.stack.store.model.span_records import columns_of
 from zerostate.stack.store.model.standard_spans import standard_span
 from zerostate.trace_analysis.incidents.attribution import Attribution, attribute
 from zerostate.trace_analysis.incidents.measure.tracks import Effect

@@ -22,12 +22,7 @@ from zerostate.stack.findings.latency_comparison import (
     has_suspects,
 )
 from zerostate.stack.findings.schemas import RankedFinding
-from zerostate.stack.selection.trace_sample import (
-    Window,
-    condition_of,
-    quoted,
-    sample_traces,
-)
+from zerostate.stack.selection.trace_sample import Window, sample_traces
 from zerostate.stack.store import Durations, Reader
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.aggregates.span_metrics import MAX_DURATION_NS, MINUTE_NS
@@ -38,11 +33,13 @@ from zerostate.stack.store.capabilities.analysis import (
     population_of,
 )
 from zerostate.stack.store.context.omissions import has_omission
+from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Filter, Relation, Structural, StructuralMode
 from zerostate.trace_analysis.findings.finding import MAX_SUBJECT_CHARS
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.statistics import is_increase
+from zerostate.trace_analysis.reading.query_text import quoted
 from zerostate.units import NS_PER_MS, NS_PER_S, format_duration
 
 MAX_OPERATIONS: Final = 8

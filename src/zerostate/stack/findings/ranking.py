@@ -29,7 +29,6 @@ from zerostate.stack.selection.fitting import fitting_sample
 from zerostate.stack.selection.trace_sample import (
     MAX_READ_SPANS,
     Window,
-    condition_of,
     in_batches,
     within_budget,
 )
@@ -39,6 +38,7 @@ from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.capabilities.analysis import Analysis, Sample, TraceSize
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, attempt
 from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.traceql.parser import condition_of
 from zerostate.trace_analysis.findings.detectors import SLOW_QUERY_NS
 from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.reading.roles import operation_name

@@ -1,7 +1,5 @@
 """What the failures of a service lack: a message, or a stack trace."""
 
-from typing import Final
-
 from zerostate.stack.error_groups.messages import exception_fields
 from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.otlp import SpanKind
@@ -9,12 +7,7 @@ from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.trace_analysis.gaps.observation import Observations
-from zerostate.trace_analysis.reading.conditions import dropped, may_imply_failure
-from zerostate.trace_analysis.reading.query_text import any_of
 from zerostate.trace_analysis.reading.roles import is_health_check, operation_name
-
-UNMARKED_FAILURES: Final = any_of([may_imply_failure(), dropped()])
-"""The condition for the failures that rollups count as successes, and thus have no exemplar of."""
 
 
 def observe_error(seen: Observations, error: TraceError, service: Service) -> None:

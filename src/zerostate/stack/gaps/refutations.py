@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from zerostate.stack.selection.request_conditions import served
 from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.trace_analysis.gaps.observation import ADDRESS_KEYS, RESOURCE_KEYS
 from zerostate.trace_analysis.reading.query_text import (
@@ -19,9 +18,12 @@ _HAS_ROUTE: Final = any_of(
     matches(field_of(key), ".+") for key in (*keys.ROUTE, *ROUTE_SPELLINGS)
 )
 _HAS_METHOD: Final = has_any(*keys.HTTP_METHOD, *keys.RPC_METHOD, METHOD_KEY)
+_PROCESSES: Final = any_of(
+    matches(field_of(key), keys.PROCESSING) for key in keys.MESSAGING_OPERATION
+)
 
 REFUTATIONS: Final = {
-    GapKind.SERVER_SPANS: served(),
+    GapKind.SERVER_SPANS: f"(kind = server || kind = consumer || (kind = client && {_PROCESSES}))",
     GapKind.ROUTES: f"kind != client && {_HAS_ROUTE}",
     GapKind.QUERIES: has_any(*keys.DB_SYSTEM, *keys.STATEMENT),
     GapKind.STATEMENTS: has_any(*keys.STATEMENT),

@@ -9,27 +9,25 @@ from typing import Final, final
 
 from zerostate.stack.error_groups.origin import ErrorDiagnoser
 from zerostate.stack.findings.trace_findings import AnalysedTrace
-from zerostate.stack.gaps.failures import UNMARKED_FAILURES, observe_error
+from zerostate.stack.gaps.failures import observe_error
 from zerostate.stack.gaps.refutations import REFUTATIONS
 from zerostate.stack.gaps.schemas import Gap, Gaps
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.selection.fitting import fitting_traces
-from zerostate.stack.selection.trace_sample import (
-    MAX_READ_SPANS,
-    Window,
-    condition_of,
-    within_budget,
-)
+from zerostate.stack.selection.trace_sample import MAX_READ_SPANS, Window, within_budget
 from zerostate.stack.store import LogReader, Reader, Trace
 from zerostate.stack.store.context.result_memory import attempt
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.traceql.parser import condition_of
+from zerostate.stack.traceql.syntax import Expression
 from zerostate.trace_analysis.gaps.decision import suspected_gaps
 from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.trace_analysis.gaps.observation import Observations
 from zerostate.trace_analysis.gaps.remedies import remedy_for
 from zerostate.trace_analysis.gaps.sentences import describe_gap
 from zerostate.trace_analysis.reading.requests import Outcome
+from zerostate.trace_analysis.reading.signs import Sign
 from zerostate.units import NS_PER_S
 
 MAX_SERVICES: Final = 40
@@ -122,8 +120,7 @@ class GapSearch:
         newest = await analysis.newest_traces(window.spans(own), _NEWEST_TRACES)
         unmarked = []
         if not _OF_FAILURES.isdisjoint(self._kinds):
-            spans = window.spans(own, condition_of(UNMARKED_FAILURES))
-            unmarked = await analysis.newest_traces(spans, _NEWEST_TRACES)
+            unmarked = await self._unmarked_failures(own)
         alternating = chain.from_iterable(zip_longest(exemplars, newest, unmarked))
         ids = list(dict.fromkeys(filter(None, alternating)))
         sizes = await analysis.sizes(ids)
@@ -132,6 +129,16 @@ class GapSearch:
         if sizes and not traces:
             self._is_complete = False
         return [traces[key] for key in chosen if key in traces]
+
+    async def _unmarked_failures(self, own: Expression | None) -> list[bytes]:
+        """Return traces with failures that rollups count as successes, and have no exemplar of."""
+        analysis = self._reader.analysis
+        classes = await analysis.classes(self._window.spans(own), _QUERY_TIMEOUT_S)
+        condition = classes.condition(Sign.IMPLIED_FAILURE | Sign.DROPPED)
+        if condition is None:
+            return []
+        spans = self._window.spans(own, condition)
+        return await analysis.newest_traces(spans, _NEWEST_TRACES)
 
     def _observe(
         self, service: Service, traces: Sequence[Trace]

@@ -14,13 +14,13 @@ from typing import Final, NamedTuple, final
 
 from zerostate.stack.incidents import schemas
 from zerostate.stack.selection.incident_queries import ID_MARGIN_S, in_traces
-from zerostate.stack.selection.trace_sample import condition_of, quoted
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
 from zerostate.stack.store.aggregates.failure_shapes import MAX_USER_CHARS
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, attempt
 from zerostate.stack.store.model.attribute_text import canonical_value
 from zerostate.stack.traceql.constants import MAX_INTEGER
+from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Filter, Scope
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.reading.identities import (
@@ -28,7 +28,7 @@ from zerostate.trace_analysis.reading.identities import (
     Identified,
     identities_by_trace,
 )
-from zerostate.trace_analysis.reading.query_text import field_of, has_any
+from zerostate.trace_analysis.reading.query_text import field_of, has_any, quoted
 from zerostate.trace_analysis.reading.tables.conventions import TENANT, USER
 from zerostate.units import NS_PER_S
 

@@ -12,7 +12,7 @@ import numpy as np
 
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.running.table import SpanReport
-from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.stack.store.model.span_records import columns_of
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Signal
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
 from zerostate.trace_analysis.incidents.measure.summaries import Summary, summarise

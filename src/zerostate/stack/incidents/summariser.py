@@ -13,7 +13,7 @@ from zerostate.stack.derived.feed import FIRST_SEQUENCE, FeedEntry, FeedState
 from zerostate.stack.derived.limits import LIVE_S, SLICE_S
 from zerostate.stack.derived.presence import Presence
 from zerostate.stack.derived.sources import Sources
-from zerostate.stack.derived.span_reader import MARGIN_S, Reading, SpanReader, batches
+from zerostate.stack.derived.span_reader import Reading, SpanReader, batches
 from zerostate.stack.incidents.archive import LOGS, RUNNING, Minute, SummaryArchive
 from zerostate.stack.incidents.error_logs import summarise_errors
 from zerostate.stack.incidents.hanging_requests import HangingRequests
@@ -23,11 +23,11 @@ from zerostate.trace_analysis.incidents.measure.charges import Charges
 from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
 from zerostate.trace_analysis.incidents.measure.summaries import Summary, summarise
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
-from zerostate.trace_analysis.incidents.shared.thresholds import MAX_REQUEST_S
+from zerostate.trace_analysis.reading.columns.spans import MARGIN_S, MAX_REQUEST_S
 
 _STALE: Final = -1
 
-_REVISION: Final = 3
+_REVISION: Final = 4
 """Raise it if the operations or outcomes of the same requests change."""
 
 _REACH_MINUTES: Final = 2 + MAX_REQUEST_S // 60

@@ -50,7 +50,6 @@ class Outcomes(NamedTuple):
     failed: float = 0
     rejected: float = 0
     is_estimate: bool = False
-    inferences: Inference = Inference.NONE
 
 
 class Measured(NamedTuple):
@@ -71,17 +70,14 @@ class Measured(NamedTuple):
 def outcomes_of(rows: Iterable[OperationMetrics]) -> Outcomes:
     """Add up the outcomes of requests. Other spans have only their status."""
     weights = dict.fromkeys(Outcome, 0.0)
-    inferences = 0
     for row in rows:
         if isinstance(row, RequestMetrics):
-            inferences |= row.inferences
             weights[row.outcome] += row.durations.weight
         elif row.status == StatusCode.ERROR:
             weights[Outcome.FAILED] += row.durations.weight
     return Outcomes(
         weights[Outcome.FAILED],
         weights[Outcome.REJECTED],
-        inferences=Inference(inferences),
     )
 
 
@@ -161,9 +157,7 @@ class RequestFigures:
             return Outcomes(edge.failed)
         failed = edge.failed
         rejected = 0.0
-        inferences = Inference.NONE
         for _, key, durations, _ in counted:
-            inferences |= key.inferences
             failed += durations.weight * (
                 (key.outcome is Outcome.FAILED) - key.has_error_status
             )
@@ -178,7 +172,7 @@ class RequestFigures:
             edge.server,
             edge.server_namespace,
         ) in self._calls
-        return Outcomes(failed, min(rejected, total - failed), is_estimate, inferences)
+        return Outcomes(failed, min(rejected, total - failed), is_estimate)
 
 
 def _metrics(histogram: Histogram) -> RequestMetrics:

@@ -6,21 +6,21 @@ from typing import Final
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.selection.request_queries import (
+    FAILED,
+    FAILED_SPAN,
     MARKED,
-    SERVED,
-    Contents,
+    REJECTED,
+    REJECTED_SPAN,
     Scope,
-    failed_query,
     union_of,
-    with_caveats,
+    with_caveat,
 )
 from zerostate.stack.selection.schemas import TraceQueries
-from zerostate.stack.selection.trace_sample import quoted
 from zerostate.stack.store import CallMetrics, Connection
 from zerostate.stack.store.aggregates.call_metrics import OTHER_PEERS
-from zerostate.trace_analysis.reading import conditions as senders
-from zerostate.trace_analysis.reading.query_text import any_of, escaped
+from zerostate.trace_analysis.reading.query_text import any_of, escaped, quoted
 from zerostate.trace_analysis.reading.tables.conventions import PEER_KEYS, QUEUE
+from zerostate.trace_analysis.reading.work import WorkOutcome
 
 _MAX_PEERS: Final = 3
 """Keeps a query within the length limit of a URL."""
@@ -32,40 +32,47 @@ _UNLISTED_PEERS: Final = "The query cannot list all addresses of the callee, so 
 
 
 def call_queries(
-    edge: CallMetrics, client: Scope, server: Scope, contents: Contents
+    edge: CallMetrics,
+    client: Scope,
+    server: Scope,
+    *,
+    has_failures: bool,
+    has_rejections: bool,
 ) -> TraceQueries:
     """Return the queries for the calls of an edge, given the services at its ends."""
+    if edge.connection in (Connection.REQUEST, Connection.MESSAGING):
+        calls, failed, rejected = _between_services(edge, client, server)
+    else:
+        calls, failed, rejected = _with_one_end(edge, client, server)
+    queries = TraceQueries(all=calls)
+    if has_failures:
+        queries["failed"] = failed
+    if has_rejections:
+        queries["rejected"] = rejected
     is_cut = len(edge.peers) > _MAX_PEERS or OTHER_PEERS in edge.peers
-    caveat = _UNLISTED_PEERS if is_cut else ""
+    return with_caveat(queries, _UNLISTED_PEERS if is_cut else "")
+
+
+def _with_one_end(
+    edge: CallMetrics, client: Scope, server: Scope
+) -> tuple[str, str, str]:
+    """Return the queries for all, the failed and the rejected calls to a peer or a topic."""
+    failed = MARKED
     match edge.connection:
-        case Connection.REQUEST | Connection.MESSAGING:
-            queries = _between_services(edge, client, server, contents)
-            return with_caveats(queries, contents, caveat)
         case Connection.PUBLISH:
             scope = client.of_kind(SpanKind.PRODUCER)
         case Connection.CONSUME:
             scope = server.of_kind(SpanKind.CONSUMER)
         case _:
-            scope = client.of_kind(SpanKind.CLIENT)
-    scope = scope.where(edge_condition(edge), caveat=caveat)
-    queries = TraceQueries(all=scope.spans())
-    if contents.has_failures:
-        queries["failed"] = scope.spans(_failed_call(contents))
-    return with_caveats(queries, contents, caveat)
-
-
-def _failed_call(contents: Contents) -> str:
-    failed = MARKED
-    if contents.has_implied_failures:
-        failed = any_of([MARKED, senders.failed_call()])
-    if contents.has_withdrawals:
-        return f"{failed} && !{senders.withdrawn()}"
-    return failed
+            scope, failed = client.of_kind(SpanKind.CLIENT), FAILED_SPAN
+    scope = scope.where(edge_condition(edge))
+    return scope.spans(), scope.spans(failed), scope.spans(REJECTED_SPAN)
 
 
 def _between_services(
-    edge: CallMetrics, client: Scope, server: Scope, contents: Contents
-) -> TraceQueries:
+    edge: CallMetrics, client: Scope, server: Scope
+) -> tuple[str, str, str]:
+    """Like `_with_one_end`. A call has the outcome of its request, unless only the call failed."""
     is_message = edge.connection == Connection.MESSAGING
     sending = client.of_kind(SpanKind.PRODUCER if is_message else SpanKind.CLIENT)
     # Only within one service, or to tell requests from messages, do the span kinds matter.
@@ -73,31 +80,22 @@ def _between_services(
     received = server
     if (edge.client, edge.client_namespace) == (edge.server, edge.server_namespace):
         parents = sending.spans()
-        received = server.where(SERVED)
-    accepted = received.spans(
-        f"!{contents.rejected}" if contents.has_rejections else ""
-    )
+        received = server.where("work:kind != nil")
+    succeeded = received.spans(f"work:outcome = {WorkOutcome.SUCCEEDED}")
     calls = [f"{parents} > {received.spans()}"]
     failures = [
-        f"{parents} > ({failed_query(received, contents)})",
-        f"{sending.spans(_failed_call(contents))} > {accepted}",
+        f"{parents} > {received.spans(FAILED)}",
+        f"{succeeded} < {sending.spans(FAILED_SPAN)}",
+    ]
+    rejections = [
+        f"{parents} > {received.spans(REJECTED)}",
+        f"{succeeded} < {sending.spans(REJECTED_SPAN)}",
     ]
     if condition := edge_condition(edge):
         to_peers = client.of_kind(SpanKind.CLIENT).where(condition)
         calls.append(to_peers.spans())
-        marked = to_peers.spans(_failed_call(contents))
-        failures.append(
-            f"{received.spans()} !< {marked}" if contents.has_rejections else marked
-        )
-    queries = TraceQueries(all=union_of(calls))
-    if contents.has_failures:
-        queries["failed"] = union_of(failures)
-    if contents.has_rejections:
-        withdrawn = [senders.withdrawn()] if contents.has_withdrawals else []
-        rejected = server.spans(any_of([contents.rejected, *withdrawn]))
-        left = (f"{sending.spans(each)} > {received.spans()}" for each in withdrawn)
-        queries["rejected"] = union_of([f"{parents} >> {rejected}", *left])
-    return queries
+        failures.append(f"{received.spans()} !< {to_peers.spans(FAILED_SPAN)}")
+    return union_of(calls), union_of(failures), union_of(rejections)
 
 
 def edge_condition(edge: CallMetrics) -> str:

@@ -9,11 +9,9 @@ from math import ceil, floor
 from typing import Final
 
 from zerostate.stack.selection.request_queries import (
-    MARKED,
-    Contents,
+    FAILED_SPAN,
+    REJECTED_SPAN,
     Scope,
-    failed_condition,
-    failed_query,
 )
 from zerostate.stack.selection.schemas import AffectedTraces
 from zerostate.trace_analysis.incidents.grouping.affected import (
@@ -23,15 +21,12 @@ from zerostate.trace_analysis.incidents.grouping.affected import (
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
+from zerostate.trace_analysis.reading.named_spans import may_name
 from zerostate.trace_analysis.reading.query_text import any_of
 from zerostate.units import NS_PER_S
 
 _STARTS_WORK: Final = '(kind != client || span:parentID = "")'
 """A client span may have the name of the request that it forwards, or be a job itself."""
-
-_ANY_OUTCOME: Final = Contents(
-    has_failures=True, has_rejections=True, has_unmarked_failures=True
-)
 
 ID_MARGIN_S: Final = 300
 """A request may start long before it suffers, and a frozen callee serves it long after."""
@@ -61,21 +56,18 @@ def affected_traces(
     affected = [low for each in parts for low in each.traces][:MAX_TRACES]
     failed = [low for each in parts for low in each.failed_traces][:MAX_TRACES]
     service = Scope.of_service(impact.service, incident.main.environment)
-    service = service._replace(is_respelled=True)
-    scope = service.of_endpoint(impact.operation).where(_STARTS_WORK)
+    scope = service.of_operation(impact.operation)
     margin_s = ID_MARGIN_S if affected else _MARGIN_S
     queries = AffectedTraces(
         all=scope.spans(in_traces(affected)),
-        condition=scope.condition,
+        condition=service.where(may_name(impact.operation), _STARTS_WORK).condition,
         startUnixSeconds=floor(incident.start_s - margin_s),
         endUnixSeconds=ceil(end_s + margin_s),
     )
     if failed:
         queries["failed"] = scope.spans(in_traces(failed))
-    elif impact.failed and incident.main.effect is Effect.REJECTING:
-        queries["failed"] = scope.spans(_failure(incident, _ANY_OUTCOME))
     elif impact.failed:
-        queries["failed"] = failed_query(scope, _ANY_OUTCOME)
+        queries["failed"] = scope.spans(_failure(incident))
     if impact.failed and impact.failed == impact.affected:
         queries["all"] = queries["failed"]
     counts = ("all", affected, impact.affected), ("failed", failed, impact.failed)
@@ -85,10 +77,7 @@ def affected_traces(
     # With only some of the ids, a comparison would take the other requests for healthy.
     traces = "" if "all" in inexact else in_traces(affected)
     # The symptoms exclude the retry that succeeded in the same trace.
-    contents = Contents(
-        has_rejections=not traces, has_implied_failures=True, is_respelled=True
-    )
-    symptoms = _symptoms(incident, parts, contents)
+    symptoms = _symptoms(incident, parts)
     selection = " && ".join(filter(None, [symptoms, traces]))
     if selection:
         queries["selection"] = selection
@@ -109,18 +98,16 @@ def _caveat(ids: Sequence[int]) -> str:
     )
 
 
-def _failure(incident: Incident, contents: Contents) -> str:
+def _failure(incident: Incident) -> str:
     if incident.main.effect is Effect.REJECTING:
-        return any_of([MARKED, contents.rejected])
-    return failed_condition(contents)
+        return any_of([FAILED_SPAN, REJECTED_SPAN])
+    return FAILED_SPAN
 
 
-def _symptoms(
-    incident: Incident, parts: Sequence[OperationImpact], contents: Contents
-) -> str:
+def _symptoms(incident: Incident, parts: Sequence[OperationImpact]) -> str:
     """Return a condition for the requests whose own span shows harm, or nothing."""
     main = incident.main
-    terms = [_failure(incident, contents)] if any(each.failed for each in parts) else []
+    terms = [_failure(incident)] if any(each.failed for each in parts) else []
     times_s = [each.shortest_s for each in parts if each.shortest_s]
     # The span of a message that waited in a queue is like any other.
     if (

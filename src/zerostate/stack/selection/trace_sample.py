@@ -1,9 +1,8 @@
 """Bounded samples of complete traces, and the scope of analyses based on them."""
 
-import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Self, cast
+from typing import Final, Self
 
 from zerostate.stack.selection.fitting import fitting_sample
 from zerostate.stack.server.memory_budget import MEMORY
@@ -12,8 +11,8 @@ from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.stack.store.capabilities.analysis import Analysis, SpanRange, TraceSize
 from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.stack.traceql import parse
-from zerostate.stack.traceql.syntax import Expression, Filter
+from zerostate.stack.traceql.parser import condition_of
+from zerostate.stack.traceql.syntax import Expression
 from zerostate.trace_analysis.reading.service_names import (
     environment_condition,
     selects,
@@ -25,15 +24,6 @@ MAX_READ_SPANS: Final = 20_000
 
 _BATCH_SPANS: Final = 4_000
 """The spans that `in_batches` lets a caller hold in memory at a time."""
-
-
-def quoted(text: str) -> str:
-    return json.dumps(text, ensure_ascii=False)
-
-
-def condition_of(text: str) -> Expression | None:
-    """Parse the TraceQL condition of a span filter."""
-    return cast("Filter", parse(f"{{ {text} }}").root).condition
 
 
 @dataclass(frozen=True, slots=True)

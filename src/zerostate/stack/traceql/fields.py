@@ -25,6 +25,7 @@ from zerostate.stack.traceql.syntax import (
 )
 from zerostate.stack.traceql.tokens import Token, surrogate_error
 from zerostate.stack.traceql.tree import check_size
+from zerostate.trace_analysis.reading.work import WorkKind, WorkOutcome
 from zerostate.units import RULE_UNITS, parse_duration
 
 MAX_QUANTIFIERS: Final = 2_000
@@ -41,7 +42,17 @@ CONSTANTS: Final = {
     "maxInt": Literal(MAX_INTEGER, Type.NUMBER),
     **{member.name.lower(): Literal(member, Type.STATUS) for member in StatusCode},
     **{member.name.lower(): Literal(member, Type.KIND) for member in SpanKind},
+    **{
+        str(each): Literal(str(each), Type.STRING) for each in (*WorkKind, *WorkOutcome)
+    },
 }
+
+INFERRED_VALUES: Final = {
+    Intrinsic.OUTCOME: tuple(map(str, WorkOutcome)),
+    Intrinsic.WORK_KIND: tuple(map(str, WorkKind)),
+    Intrinsic.WORK_OUTCOME: tuple(map(str, WorkOutcome)),
+}
+"""The intrinsics that have few values. A comparison with any other is a mistake."""
 
 INTRINSICS: Final = {
     **{str(member): member for member in Intrinsic},
@@ -204,6 +215,9 @@ def _build_binary(
     cursor: Cursor, operator: Token, left: Expression, right: Expression
 ) -> Expression:
     sign = operator.text
+    if sign in ("=", "!="):
+        _check_value(cursor, operator, left, right)
+        _check_value(cursor, operator, right, left)
     if sign in ("&&", "||"):
         left, right = as_condition(left), as_condition(right)
         is_valid = left.type is right.type is Type.BOOLEAN
@@ -235,6 +249,17 @@ def _build_binary(
         problem = f"{operator} cannot be applied to {left.type} and {right.type}"
         raise cursor.error(operator, problem)
     return _normalised(cursor, operator, Binary(sign, left, right, result))
+
+
+def _check_value(
+    cursor: Cursor, operator: Token, field: Expression, value: Expression
+) -> None:
+    match field, value:
+        case Field(intrinsic), Literal(value=text) if intrinsic in INFERRED_VALUES:
+            *others, last = known = INFERRED_VALUES[intrinsic]
+            if text is not None and text not in known:
+                problem = f"{intrinsic} can only be {', '.join(others)} or {last}"
+                raise cursor.error(operator, problem)
 
 
 def _normalised(cursor: Cursor, operator: Token, node: Binary) -> Expression:

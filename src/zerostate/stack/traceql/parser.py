@@ -1,7 +1,7 @@
 """Parser for TraceQL spanset expressions, pipelines and metrics queries."""
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, cast
 
 from zerostate.stack.traceql.constants import fold
 from zerostate.stack.traceql.cursor import LOGIC, STRUCTURAL, SUM, Cursor
@@ -47,10 +47,9 @@ from zerostate.stack.traceql.syntax import (
     Threshold,
     Top,
     Type,
-    is_span_level,
 )
 from zerostate.stack.traceql.tokens import Token
-from zerostate.stack.traceql.tree import check_size
+from zerostate.stack.traceql.tree import can_split, check_size
 
 DEFAULT_COMPARE_LIMIT: Final = 10
 """Default number of values per attribute that ``compare()`` returns."""
@@ -96,6 +95,11 @@ def parse(query: str) -> Query:
     hints = _hints(cursor)
     cursor.expect_end("“|”")
     return Query(check_size(root), hints)
+
+
+def condition_of(text: str) -> Expression | None:
+    """Parse the condition of a span filter. Raises like `parse`."""
+    return cast("Filter", parse(f"{{ {text} }}").root).condition
 
 
 def _pipeline(cursor: Cursor) -> _Node:
@@ -327,7 +331,7 @@ def _compare(cursor: Cursor) -> Compare:
     cursor.expect("(")
     start = cursor.token
     selection, numbers = _filter(cursor), []
-    if not is_span_level(selection.condition):
+    if not can_split(selection.condition):
         problem = "compare() does not support “trace:…” or childCount; filter on them before it"
         raise cursor.error(start, problem)
     start = cursor.token

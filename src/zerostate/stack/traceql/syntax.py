@@ -142,8 +142,19 @@ Expression: TypeAlias = (
 """A field expression, evaluated for each span."""
 
 
+INFERRED = frozenset(
+    [
+        Intrinsic.OUTCOME,
+        Intrinsic.WORK_KIND,
+        Intrinsic.WORK_NAME,
+        Intrinsic.WORK_OUTCOME,
+    ]
+)
+"""The intrinsics that only the model of a request can evaluate."""
+
 _TRACE_LEVEL = frozenset(
     [
+        *INFERRED,
         Intrinsic.CHILD_COUNT,
         Intrinsic.NESTED_SET_LEFT,
         Intrinsic.NESTED_SET_RIGHT,

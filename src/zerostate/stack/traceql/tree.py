@@ -6,6 +6,7 @@ from typing import Any, Final, TypeVar
 
 from zerostate.errors import QuerySyntaxError
 from zerostate.stack.traceql.syntax import (
+    INFERRED,
     Attribute,
     Binary,
     Expression,
@@ -14,6 +15,7 @@ from zerostate.stack.traceql.syntax import (
     Pipeline,
     TextSearch,
     Type,
+    is_span_level,
 )
 
 MAX_NODES: Final = 2_000
@@ -91,6 +93,19 @@ def fields_in(node: object) -> Iterator[Attribute | Field]:
         case _:
             for child in _children(node):
                 yield from fields_in(child)
+
+
+def has_inferred(node: object) -> bool:
+    """Return whether `node` references one of the `INFERRED` intrinsics."""
+    return any(
+        isinstance(each, Field) and each.intrinsic in INFERRED
+        for each in fields_in(node)
+    )
+
+
+def can_split(selection: Expression | None) -> bool:
+    """Return whether a condition can divide the spans of a comparison in two."""
+    return all(has_inferred(e) or is_span_level(e) for e in fields_in(selection))
 
 
 def text_searches(node: object) -> Iterator[TextSearch]:

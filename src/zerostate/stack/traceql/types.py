@@ -55,6 +55,9 @@ class Intrinsic(StrEnum):
     NESTED_SET_PARENT = "nestedSetParent"
     """Negative for root spans. Only the sign is meaningful."""
 
+    OUTCOME = "span:outcome"
+    """Like the ``work:`` intrinsics, it is inferred by the model of a request."""
+
     PARENT_ID = "span:parentID"
     STATUS = "span:status"
     STATUS_MESSAGE = "span:statusMessage"
@@ -63,3 +66,6 @@ class Intrinsic(StrEnum):
     TRACE_ROOT_NAME = "trace:rootName"
     TRACE_ROOT_SERVICE = "trace:rootService"
     WEIGHT = "span:weight"
+    WORK_KIND = "work:kind"
+    WORK_NAME = "work:name"
+    WORK_OUTCOME = "work:outcome"

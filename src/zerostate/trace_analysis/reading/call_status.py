@@ -112,3 +112,9 @@ def grpc_status(attributes: Mapping[str, object]) -> int | None:
 
 def http_status(attributes: Mapping[str, object]) -> str:
     return first_text(attributes, *keys.HTTP_STATUS)
+
+
+def exception_type_of(attributes: Mapping[str, object]) -> str:
+    """Return the ``error.type`` of a span, unless it is a status code or a placeholder."""
+    kind = first_text(attributes, keys.ERROR_TYPE)
+    return kind if kind[:1].isalpha() else ""

@@ -15,7 +15,7 @@ def field_of(key: str) -> str:
 
 
 def matches(field: str, pattern: str) -> str:
-    return f"{field} =~ {json.dumps(pattern, ensure_ascii=False)}"
+    return f"{field} =~ {quoted(pattern)}"
 
 
 def escaped(text: str) -> str:
@@ -30,3 +30,12 @@ def any_of(conditions: Iterable[str]) -> str:
 
 def has_any(*keys: str) -> str:
     return any_of(f"{field_of(key)} != nil" for key in keys)
+
+
+def all_of(conditions: Iterable[str]) -> str:
+    terms = list(conditions)
+    return f"({' && '.join(terms)})" if len(terms) > 1 else "".join(terms)
+
+
+def quoted(text: str) -> str:
+    return json.dumps(text, ensure_ascii=False)

@@ -15,6 +15,7 @@ from zerostate.trace_analysis.reading.tables.conventions import (
     MIN_WAIT_S,
     OVERLOAD_STATUSES,
     PROBE_NAMES,
+    PROCESSING,
     ROUTE,
     RPC_SYSTEM,
     STATUS_KEYS,
@@ -94,7 +95,7 @@ def is_handler(attributes: Mapping[str, object]) -> bool:
 
 def processes_message(attributes: Mapping[str, object]) -> bool:
     """Return whether a client span is a consumer, as some instrumentations record it."""
-    return first_text(attributes, *MESSAGING_OPERATION) == "process"
+    return first_text(attributes, *MESSAGING_OPERATION) == PROCESSING
 
 
 def may_poll(call: Call) -> bool:

@@ -61,7 +61,6 @@ class Shape(NamedTuple):
         location: The source line of a query.
         recorded_kind: The kind in OTLP, which `kind` corrects.
         recorded_name: The name in OTLP with folded ids, if `name` is another.
-        is_respelled: Whether its attributes, its kind or its name were not in standard form.
         is_implied_failure: Whether the span has failed without an error status.
         is_rows: Whether it iterates over the result of the preceding statement.
     """
@@ -89,7 +88,6 @@ class Shape(NamedTuple):
     may_poll: bool = False
     expects_result: bool = False
     recorded_name: str = ""
-    is_respelled: bool = False
     is_implied_failure: bool = False
     ending: Ending = Ending.UNKNOWN
     min_wait_s: float = 0
@@ -120,8 +118,7 @@ class Shape(NamedTuple):
         if sent.error is None and span.error is not None and not shape.rejection:
             error = shape.error or NO_RESPONSE
             shape = shape._replace(is_implied_failure=True, error=error)
-        is_respelled = span._replace(error=sent.error) != sent
-        return shape._replace(recorded_kind=sent.kind, is_respelled=is_respelled)
+        return shape._replace(recorded_kind=sent.kind)
 
     @classmethod
     def _of_standard_form(cls, span: SpanFacts) -> Self:

@@ -1,6 +1,6 @@
 """A span as an instrumentation that follows the semantic conventions would have sent it.
 
-Analyses read spans in this form, and stored spans stay as they are. `conditions` has the same rules as TraceQL.
+Analyses read spans in this form, and stored spans stay as they are.
 """
 
 import re
@@ -30,6 +30,8 @@ MAX_ERROR_CHARS: Final = 1_000
 DURATION_STEPS_NS: Final = (keys.MIN_WAIT_NS, table.MIN_STREAM_NS)
 """The durations that the rules distinguish."""
 
+_WITH_OUTCOME: Final = (Kind.SERVER, Kind.CLIENT, Kind.CONSUMER)
+
 _METHOD: Final = re.compile(table.METHODS)
 _GENERIC_NAME: Final = re.compile(table.GENERIC_NAMES)
 _CALLER_LEFT: Final = re.compile(table.CALLER_LEFT_ERRORS)
@@ -57,6 +59,7 @@ class SpanFacts(NamedTuple):
         attributes: Its own, and those that `with_event_facts` adds.
         error: The status message, or None if the span has not failed.
         duration_ns: It may be rounded down to the nearest of `DURATION_STEPS_NS`.
+        is_ok: Whether it has the status Ok.
     """
 
     name: str
@@ -66,6 +69,7 @@ class SpanFacts(NamedTuple):
     scope: str = ""
     is_root: bool = False
     duration_ns: int = 0
+    is_ok: bool = False
 
     @property
     def has_waited(self) -> bool:
@@ -85,7 +89,12 @@ def standard_form(span: SpanFacts) -> SpanFacts:
 
     A span that needs no change is returned itself.
     """
-    if dialect := _dialect_of(span.attributes):
+    return in_dialect(span, _dialect_of(span.attributes))
+
+
+def in_dialect(span: SpanFacts, dialect: table.Dialect | None) -> SpanFacts:
+    """Like `standard_form`, for a span whose dialect is known."""
+    if dialect:
         span = span._replace(attributes=_translated(span.attributes, dialect))
     if span.kind <= Kind.INTERNAL and _is_request(span, dialect):
         span = span._replace(kind=Kind.SERVER, name=_http_name(span, uses_path=True))
@@ -93,7 +102,7 @@ def standard_form(span: SpanFacts) -> SpanFacts:
         span = span._replace(name=name)
     if span.error == "" and (text := first_text(span.attributes, keys.ERROR_MESSAGE)):
         span = span._replace(error=text)
-    if span.error is None and _has_failed(span):
+    if span.error is None and not _is_declared_ok(span, dialect) and _has_failed(span):
         span = span._replace(error=_implied_error(span))
     if span.error is not None and http_status(span.attributes) in table.UNSENT_STATUSES:
         span = _without_status(span)
@@ -229,11 +238,33 @@ def _http_name(span: SpanFacts, *, uses_path: bool) -> str:
     return f"{method} {path}" if is_usable else span.name
 
 
+def _is_declared_ok(span: SpanFacts, dialect: table.Dialect | None) -> bool:
+    """Return whether a program or a pipeline has set the status Ok, which overrides the attributes."""
+    if not span.is_ok or (dialect and dialect.is_always_ok):
+        return False
+    return not re.fullmatch(table.ALWAYS_OK_SCOPES, span.scope)
+
+
 def _has_failed(span: SpanFacts) -> bool:
     """Return whether a span without an error status records a failure in another way."""
     attributes = span.attributes
-    if span.kind not in (Kind.SERVER, Kind.CLIENT) or STATE_ATTRIBUTE in attributes:
+    if span.kind not in _WITH_OUTCOME or STATE_ATTRIBUTE in attributes:
         return False
+    if span.kind == Kind.CONSUMER:
+        marks = table.SUCCESS_MARKS.items()
+        return _has_thrown(span) and not any(attributes.get(k) == v for k, v in marks)
+    return _has_failed_call(span)
+
+
+def _has_thrown(span: SpanFacts) -> bool:
+    # The task network records expected outcomes in the same attribute.
+    types = () if span.scope.startswith(keys.NETWORK_SCOPE) else (keys.ERROR_TYPE,)
+    return bool(first_text(span.attributes, *types, *table.THROWN))
+
+
+def _has_failed_call(span: SpanFacts) -> bool:
+    """Like `_has_failed`, for either side of a call."""
+    attributes = span.attributes
     status = http_status(attributes)
     grpc = _grpc_name(span)
     if _is_error_response(span):
@@ -260,6 +291,8 @@ def _lacks_response(span: SpanFacts) -> bool:
     """Return whether a span has no status code because no response was sent."""
     attributes = span.attributes
     if span.kind == Kind.SERVER:
+        if first_text(attributes, *keys.RPC_SYSTEM) in table.ERROR_CODE_SYSTEMS:
+            return bool(first_text(attributes, keys.ERROR_TYPE))
         has_codes = first_text(attributes, *keys.HTTP_METHOD, *keys.RPC_SYSTEM)
         return bool(
             has_codes and first_text(attributes, keys.ERROR_TYPE, *table.THROWN)

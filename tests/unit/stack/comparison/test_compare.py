@@ -12,7 +12,7 @@ from zerostate.cli.main import main
 from zerostate.cli.stack.comparison import compare, table
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.comparison.redundancy import scopes
-from zerostate.stack.selection.trace_sample import condition_of
+from zerostate.stack.traceql.parser import condition_of
 
 _HEADERS = ("SELECTED", "OTHERS")
 _HOUR_MS = 3_600_000

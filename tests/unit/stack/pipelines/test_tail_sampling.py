@@ -23,6 +23,7 @@ from zerostate.stack.otlp import (
     Link,
     Resource,
     ResourceSpans,
+    SpanKind,
     Status,
     StatusCode,
     encode_protobuf,
@@ -30,6 +31,10 @@ from zerostate.stack.otlp import (
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.decode_cache import PredecodedRequest
 from zerostate.stack.pipelines.orphaned_files import orphan_warnings
+from zerostate.stack.pipelines.processors.tail_sampling import processor
+from zerostate.stack.pipelines.processors.tail_sampling.failed_work import (
+    traces_with_failed_work,
+)
 from zerostate.stack.pipelines.processors.tail_sampling.split_request import (
     extract_traces,
 )
@@ -305,3 +310,60 @@ def test_tasks_failing_verification_are_sampled(sampling: Make) -> None:
     )
     assert harness.decide() == {1, 3}
     assert len(harness.sink.spans()) == 3
+
+
+FAILED_WORK = "{name: failures, type: failed_work}"
+
+
+def _request(trace: int, attributes: dict[str, object], **fields: object):
+    return span(
+        trace, kind=SpanKind.SERVER, attributes=tuple(attributes.items()), **fields
+    )
+
+
+def test_failed_work_keeps_requests_by_their_outcome(sampling: Make) -> None:
+    harness = sampling(FAILED_WORK)
+    spring = {"method": "GET", "uri": "/a", "outcome": "SERVER_ERROR", "status": "500"}
+    graphql, handled = _request(4, {}), _request(5, {})
+    harness.send(
+        _request(1, spring),
+        _request(2, {"http.response.status_code": 200}),
+        _request(3, {"http.response.status_code": 404}, status=ERROR),
+        graphql,
+        handled,
+        span(5, parent_span_id=handled.span_id, kind=SpanKind.CLIENT, status=ERROR),
+    )
+    operation = (("graphql.operation.type", "query"),)
+    harness.send(
+        span(4, parent_span_id=graphql.span_id, attributes=operation, status=ERROR)
+    )
+
+    assert harness.decide() == {1, 4}
+
+
+def test_failed_work_ignores_the_spans_of_traces_that_are_not_due(
+    sampling: Make,
+) -> None:
+    harness = sampling(FAILED_WORK)
+    harness.send(_request(1, {}))
+    harness.decide(after_s=20)
+    harness.send(span(1), _request(2, {}, status=ERROR))
+
+    assert harness.decide(after_s=11) == set()
+    assert harness.decide(after_s=20) == {2}
+
+
+def test_trace_that_falls_due_during_a_round_is_examined_in_the_next(
+    sampling: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    harness = sampling(FAILED_WORK)
+    harness.send(_request(1, {}, status=ERROR))
+
+    def slowly(batches):
+        harness.clock.advance(2)
+        return traces_with_failed_work(batches)
+
+    monkeypatch.setattr(processor, "traces_with_failed_work", slowly)
+
+    assert harness.decide(after_s=29) == set()
+    assert harness.decide(after_s=0) == {1}

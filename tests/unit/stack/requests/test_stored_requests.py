@@ -155,7 +155,7 @@ def test_rejected_calls_are_no_failures_and_count_in_their_environment():
                 query, View.CALL, waits=True
             )
             [edge] = await stack.store.reader.call_metrics(query)
-            assert figures.of_call(edge) == (0, 1, False, 0)
+            assert figures.of_call(edge) == (0, 1, False)
 
     asyncio.run(run())
 

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { quoted } from "./static/base/queries.js";
+import { ofEnvironment, quoted } from "./static/base/queries.js";
 import { readSearch, searchUrl } from "./static/search/url_state.js";
 import {
   axesOf,
@@ -21,6 +21,7 @@ import {
   readConditions,
   writeConditions,
 } from "./static/search/conditions.js";
+import { labelsOf } from "./static/search/labels.js";
 import { recentSearches, remember } from "./static/search/recent.js";
 import { contextAt, suggestions } from "./static/search/suggest.js";
 import {
@@ -102,7 +103,6 @@ test("readConditions returns null for unsupported queries", () => {
     "{ .a = 1 || .b = 2 }",
     "{ } >> { }",
     "{ } | rate()",
-    "{ (.a = 1) }",
     "{ .a = .b }",
     "{ .a + 1 = 2 }",
     "{ .a = 1 // why\n}",
@@ -313,4 +313,26 @@ test("axesOf handles a single point and zero durations", () => {
     assert.ok(pixelOf(axes, points[0]).every(Number.isFinite));
     assert.ok(durationTicks(axes).length > 0);
   }
+});
+
+test("the query of a figure has labels, and its other conditions have fields", () => {
+  const environment = ofEnvironment("prod");
+  const texts = (query) => labelsOf(readConditions(query)).labels.map(({ text }) => text("orders"));
+  const failed = `{ ${environment} && work:kind = request && work:outcome = failed && .a = 1 }`;
+
+  assert.deepEqual(texts(failed), ["Failed requests of orders", "Environment prod"]);
+  assert.deepEqual(labelsOf(readConditions(failed)).rest, [
+    { field: ".a", operator: "=", value: "1" },
+  ]);
+  assert.equal(writeConditions(readConditions(failed)), failed);
+  assert.deepEqual(
+    texts('{ (work:kind = request || work:kind = healthCheck) && work:name = "GET /a" }'),
+    ["Requests of orders: GET /a"],
+  );
+  assert.deepEqual(texts('{ trace:id =~ ".*(00ab|00cd)" && (.a = 1 || .b = 2) }'), [
+    "2 listed traces",
+    ".a = 1 || .b = 2",
+  ]);
+  assert.deepEqual(texts("{ work:outcome != failed }"), []);
+  assert.equal(readConditions("{ (.a = 1 }"), null);
 });

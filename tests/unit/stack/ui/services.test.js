@@ -16,7 +16,7 @@ import {
 } from "./static/services/heat.js";
 import { curve, drawingOf } from "./static/services/layout.js";
 import { serviceUrl, withParams } from "./static/services/urls.js";
-import { equals, spansWith, tracesUrl } from "./static/services/span_filters.js";
+import { atLeast, equals, spansWith, tracesUrl } from "./static/services/span_filters.js";
 import { fillGaps, fitSteps, stepsOf } from "./static/services/steps.js";
 import { sorted } from "./static/services/table.js";
 import { chosenVersions } from "./static/services/versions.js";
@@ -363,4 +363,12 @@ test("curve passes through every point", () => {
     assert.deepEqual(ends, places);
     assert.doesNotMatch(path, /NaN/);
   }
+});
+
+test("a percentile narrows one filter in place, and any other query in a stage", () => {
+  assert.equal(
+    atLeast('{ work:name = "/{id}" }', 1000),
+    '{ work:name = "/{id}" && duration >= 990us }',
+  );
+  assert.equal(atLeast("{ .a } > { .b }", 1000), "{ .a } > { .b } | { duration >= 990us }");
 });

@@ -5,7 +5,9 @@ import pytest
 from zerostate.trace_analysis.reading.roles import is_health_check
 
 
-@pytest.mark.parametrize("route", ["/healthz", "/actuator/health/**", "/api/v1/ready"])
+@pytest.mark.parametrize(
+    "route", ["/healthz", "/actuator/health/**", "/api/v1/ready", "/up"]
+)
 def test_route_of_a_monitor_is_a_health_check(route):
     assert is_health_check(f"GET {route}")
 
@@ -17,6 +19,8 @@ def test_route_of_a_monitor_is_a_health_check(route):
         "/projects/:id/metrics",
         "/orders/?/ready",
         "/ping/<code>",
+        "/votes/up",
+        "/upload",
     ],
 )
 def test_route_of_a_resource_is_no_health_check(route):

@@ -7,7 +7,7 @@ from kit.stack.recording import MYSQL, Recording, http
 from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import SpanOrigin, StoredSpan, Trace
-from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.stack.store.model.span_records import columns_of
 from zerostate.trace_analysis.incidents.measure.forest import queries_of
 from zerostate.trace_analysis.reading.columns.requests import RequestColumns
 from zerostate.trace_analysis.reading.requests import Outcome

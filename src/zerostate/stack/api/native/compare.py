@@ -24,8 +24,8 @@ from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import (
     Filter,
     SpansetExpression,
-    is_span_level,
 )
+from zerostate.stack.traceql.tree import can_split
 from zerostate.units import NS_PER_US
 
 
@@ -107,7 +107,7 @@ def _selection(params: QueryParams) -> Filter | None:
             "parameter 'selection' must be a single span filter, such as "
             "{ status = error }"
         )
-    if selection is not None and not is_span_level(selection.condition):
+    if selection is not None and not can_split(selection.condition):
         raise InvalidQueryError(
             "parameter 'selection' is evaluated per span and cannot use childCount "
             "or trace-level intrinsics"

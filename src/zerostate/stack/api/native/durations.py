@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import Final, final
+from typing import Final, TypeVar, final
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -20,7 +20,6 @@ from zerostate.stack.api.native.operations import (
     parse_metrics_query,
     select_endpoint,
     select_work,
-    service_scope,
     slowest_of,
     time_fields,
 )
@@ -33,7 +32,7 @@ from zerostate.stack.derived.request_counts import (
 )
 from zerostate.stack.requests.figures import RequestMetrics
 from zerostate.stack.requests.stored import StoredRequests
-from zerostate.stack.selection.request_queries import failed_condition
+from zerostate.stack.selection.request_queries import Scope
 from zerostate.stack.store import OperationMetrics, Reader
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import (
@@ -42,13 +41,14 @@ from zerostate.stack.store.aggregates.span_metrics import (
     bucket_lower_bound_ns,
 )
 from zerostate.trace_analysis.reading.requests import Work
-from zerostate.trace_analysis.reading.roles import operation_name
 from zerostate.units import NS_PER_US
 
 ROWS_PER_OCTAVE: Final = 4
 """Heat map rows per doubling of the duration."""
 
 _BUCKETS_PER_ROW: Final = BUCKETS_PER_OCTAVE // ROWS_PER_OCTAVE
+
+_Row = TypeVar("_Row", bound=OperationMetrics)
 
 
 @final
@@ -76,7 +76,7 @@ class DurationsApi:
         view = View.ENDPOINT if "operation" in params else View.SERVICE
         figures = await self._requests.figures(query, view, waits=waits(request))
         measured = figures.measure(figures.services)
-        service = service_scope(query.service, query, measured.rows)
+        service = Scope.of_service(query.service, query.environment)
         operation = params.get("operation")
         param = get_param(params, "kind")
         kind = parse_kind(*param) if param else None
@@ -85,16 +85,9 @@ class DurationsApi:
         if is_service:
             selection, checks = select_work(measured, service, query)
         elif operation is not None and (
-            rows := _select(measured.rows, operation, kind)
+            requests := _select(measured.rows, operation, kind)
         ):
-            named = (
-                e
-                for e in _select(spans, None, kind)
-                if operation_name(e.operation) == operation
-            )
-            selection = select_endpoint(
-                rows, named, service.of_endpoint(operation, kind)
-            )
+            selection = select_endpoint(requests, measured.rows, service)
         else:
             # A kind alone selects spans, as does an operation that is no endpoint.
             rows = _select(await self._reader.operation_metrics(query), operation, kind)
@@ -116,8 +109,8 @@ class DurationsApi:
 
 
 def _select(
-    metrics: Iterable[OperationMetrics], operation: str | None, kind: int | None
-) -> list[OperationMetrics]:
+    metrics: Iterable[_Row], operation: str | None, kind: int | None
+) -> list[_Row]:
     return [
         item
         for item in metrics
@@ -155,7 +148,8 @@ def _history(
     body: DurationHistory = {
         **time_fields(query),
         **selection.figures(query),  # type: ignore[typeddict-item]  # optional keys follow
-        "condition": selection.scope.condition,
+        "condition": selection.condition,
+        "failedCondition": selection.failed_condition,
         "receivesCalls": any(item.kind in RECEIVERS for item in metrics),
         "slowest": slowest_of(metrics) if metrics else None,
         "bounds": [
@@ -172,9 +166,6 @@ def _history(
             for minute, counts in rows.items()
         ],
     }
-    contents = selection.contents
-    if not contents.has_unmarked_failures:
-        body["failedCondition"] = failed_condition(contents)
     if versions := _versions(query, selection):
         body["versions"] = versions
     if environments:

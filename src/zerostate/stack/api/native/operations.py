@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
-from typing import Final, NamedTuple, cast, final
+from typing import Final, NamedTuple, TypeVar, cast, final
 
 from starlette.datastructures import QueryParams
 from starlette.requests import Request
@@ -28,7 +28,7 @@ from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.time_range import bounds_ns, range_minutes
-from zerostate.stack.derived.request_counts import Inference, View
+from zerostate.stack.derived.request_counts import View
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.requests.figures import (
@@ -39,29 +39,42 @@ from zerostate.stack.requests.figures import (
     outcomes_of,
 )
 from zerostate.stack.requests.stored import StoredRequests
-from zerostate.stack.selection import request_conditions
 from zerostate.stack.selection.request_queries import (
-    Contents,
+    FAILED,
+    FAILED_SPAN,
+    MARKED,
+    REJECTED_SPAN,
     Scope,
+    is_work_of,
     request_queries,
+    span_filter,
 )
+from zerostate.stack.selection.stored_spans import spans_of_endpoint, spans_of_service
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
+from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.trace_analysis.reading.requests import Work
+from zerostate.trace_analysis.reading.requests import Outcome, Work
 from zerostate.trace_analysis.reading.roles import (
     ID_IN_NAME,
     MAX_NAME_CHARS,
     is_health_check,
     operation_name,
 )
+from zerostate.trace_analysis.reading.work import WorkKind
 from zerostate.units import NS_PER_US
 
 MAX_POINTS: Final = 1_500
 """Maximum points per series: about a day at one-minute resolution."""
 
-_SHARED_NAME: Final = "The query also finds spans of this name that are part of other requests or operations."
+_SERVED: Final = (WorkKind.REQUEST, WorkKind.HEALTH_CHECK)
+
+_SHARED_NAME: Final = (
+    "The query also finds the requests of this name whose spans have another kind."
+)
+
+_Row = TypeVar("_Row", bound=OperationMetrics)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,7 +138,7 @@ class OperationsApi:
                 for own in by_service(spans, names).values()
                 for row in figures.measure(each.identity for each in own).rows
             ]
-            body = _endpoints(query, rows, spans, names)
+            body = _endpoints(query, rows, names)
             mark_incomplete(body, figures)
             return json_response(body)
 
@@ -138,11 +151,12 @@ async def _conditions(_request: Request) -> Response:
 
 @cache
 def _request_conditions() -> RequestConditions:
+    unmarked = span_filter(FAILED, "status != error")
     return {
-        "served": request_conditions.served(),
-        "marked": "status = error",
-        "rejected": request_conditions.rejected(),
-        "innerFailures": request_conditions.inner_failures(),
+        "served": is_work_of(*_SERVED),
+        "marked": MARKED,
+        "rejected": REJECTED_SPAN,
+        "innerFailures": f"({unmarked} >> {span_filter(MARKED)})",
         "idInName": ID_IN_NAME,
         "maxNameChars": MAX_NAME_CHARS,
     }
@@ -266,41 +280,41 @@ def aggregate_red_fields(
     return fields
 
 
-def contents_of(outcomes: Outcomes, *, has_unmarked_failures: bool) -> Contents:
-    return Contents(
-        has_failures=round(outcomes.failed) > 0,
-        has_rejections=round(outcomes.rejected) > 0,
-        has_unmarked_failures=has_unmarked_failures,
-        has_implied_failures=Inference.IMPLIED_FAILURE in outcomes.inferences,
-        has_withdrawals=Inference.WITHDRAWN in outcomes.inferences,
-        is_respelled=Inference.RESPELLED in outcomes.inferences,
-    )
-
-
-def service_scope(name: str, query: RedQuery, rows: Iterable[RequestMetrics]) -> Scope:
-    """Return the scope of a service, given its requests."""
-    is_respelled = any(Inference.RESPELLED in Inference(e.inferences) for e in rows)
-    return Scope.of_service(name, query.environment)._replace(is_respelled=is_respelled)
-
-
 class Selection(NamedTuple):
-    """Requests or spans, and the conditions that find them."""
+    """Requests or spans, and the conditions that find them.
+
+    Attributes:
+        stored: A faster condition than that of `scope` for nearly the same spans, if there is one.
+    """
 
     rows: Sequence[OperationMetrics]
     scope: Scope
+    stored: str = ""
 
     @property
-    def contents(self) -> Contents:
-        is_hidden = any(
-            isinstance(row, RequestMetrics) and row.is_hidden_failure
+    def condition(self) -> str:
+        if not self.stored:
+            return self.scope.condition
+        return f"{self.scope.service} && {self.stored}"
+
+    @property
+    def failed_condition(self) -> str:
+        """The condition for the failed ones among the spans of `condition`."""
+        is_status_right = all(
+            (row.outcome is Outcome.FAILED) == (row.status == StatusCode.ERROR)
             for row in self.rows
+            if isinstance(row, RequestMetrics)
         )
-        return contents_of(outcomes_of(self.rows), has_unmarked_failures=is_hidden)
+        return MARKED if is_status_right else FAILED_SPAN
 
     def figures(self, query: RedQuery) -> Figures:
         fields = cast("Figures", aggregate_red_fields(self.rows, query.seconds()))
         if self.rows:
-            fields["traces"] = request_queries(self.scope, self.contents)
+            fields["traces"] = request_queries(
+                self.scope,
+                has_failures=fields["errors"] > 0,
+                has_rejections="rejected" in fields,
+            )
         return fields
 
 
@@ -311,28 +325,50 @@ def select_work(
     rows = measured.rows
     if measured.work is Work.BACKGROUND:
         return Selection(rows, service), None
-    if measured.work is Work.JOB:
-        return Selection(rows, service.of_jobs(measured.jobs)), None
-    served = service.served()
-    names = set(filter(is_health_check, {row.operation for row in rows}))
-    if not (names and query.separates_health_checks):
-        return Selection(rows, served), None
-    others, checks = served.split_health_checks(names)
+    kinds = _kinds_of(rows)
+    if WorkKind.HEALTH_CHECK not in kinds or not query.separates_health_checks:
+        return Selection(
+            rows, service.of_work(*kinds), spans_of_service(rows, [])
+        ), None
+    checks = [row for row in rows if is_health_check(row.operation)]
+    others = [row for row in rows if not is_health_check(row.operation)]
     return (
-        Selection([row for row in rows if row.operation not in names], others),
-        Selection([row for row in rows if row.operation in names], checks),
+        Selection(
+            others, service.of_work(WorkKind.REQUEST), spans_of_service(others, checks)
+        ),
+        Selection(checks, service.of_work(WorkKind.HEALTH_CHECK)),
     )
 
 
 def select_endpoint(
-    rows: Sequence[OperationMetrics], spans: Iterable[OperationMetrics], scope: Scope
+    rows: Sequence[RequestMetrics], related: Sequence[RequestMetrics], service: Scope
 ) -> Selection:
-    """Return the requests of an endpoint, given all spans with its name and kind."""
-    surplus = sum(e.durations.weight for e in spans) - sum(
-        e.durations.weight for e in rows
-    )
-    is_shared = surplus >= 1 and not scope.is_respelled
-    return Selection(rows, scope.where(caveat=_SHARED_NAME) if is_shared else scope)
+    """Return the requests of an endpoint, given at least all requests or spans with its name."""
+    name = rows[0].operation
+    kinds = {row.kind for row in rows}
+    # An operation inside a request may be of any kind, whereas the query finds the request.
+    may_be_carried = rows[0].work is Work.SERVED and not kinds <= set(RECEIVERS)
+    work = _SERVED if may_be_carried else _kinds_of(rows)
+    scope = service.of_work(*work).of_operation(name)
+    if any(row.operation == name and row.kind not in kinds for row in related):
+        scope = (
+            scope.where(caveat=_SHARED_NAME)
+            if may_be_carried
+            else scope.of_kind(rows[0].kind)
+        )
+    if may_be_carried and any(row.is_hidden_failure for row in rows):
+        return Selection(rows, scope)
+    return Selection(rows, scope, spans_of_endpoint(rows, related))
+
+
+def _kinds_of(rows: Sequence[RequestMetrics]) -> list[WorkKind]:
+    if any(row.work is Work.JOB for row in rows):
+        return [WorkKind.JOB]
+    are_checks = set(map(is_health_check, {row.operation for row in rows}))
+    return [
+        WorkKind.HEALTH_CHECK if is_check else WorkKind.REQUEST
+        for is_check in sorted(are_checks)
+    ]
 
 
 class _Operation(NamedTuple):
@@ -342,15 +378,11 @@ class _Operation(NamedTuple):
 
 
 def _by_operation(
-    rows: Iterable[OperationMetrics],
-    names: Mapping[Service, str],
-    *,
-    folds_ids: bool = False,
-) -> dict[_Operation, list[OperationMetrics]]:
+    rows: Iterable[_Row], names: Mapping[Service, str]
+) -> dict[_Operation, list[_Row]]:
     groups = defaultdict(list)
     for row in rows:
-        name = operation_name(row.operation) if folds_ids else row.operation
-        groups[_Operation(names[row.identity], name, row.kind)].append(row)
+        groups[_Operation(names[row.identity], row.operation, row.kind)].append(row)
     return dict(sorted(groups.items()))
 
 
@@ -371,25 +403,20 @@ def _span_operations(
 def _endpoints(
     query: RedQuery,
     requests: Sequence[RequestMetrics],
-    spans: Sequence[OperationMetrics],
     names: Mapping[Service, str],
 ) -> Operations:
-    named = _by_operation(spans, names, folds_ids=True)
     results = []
-    renamed = defaultdict[tuple[str, str], list[RequestMetrics]](list)
+    related = defaultdict[tuple[str, str], list[RequestMetrics]](list)
     for each in requests:
-        if each.recorded_name:
-            for name in (each.operation, each.recorded_name):
-                renamed[names[each.identity], name].append(each)
+        for name in {each.operation, each.recorded_name} - {""}:
+            related[names[each.identity], name].append(each)
     served = {
         (names[e.identity], e.operation) for e in requests if e.work is Work.SERVED
     }
     for key, group in _by_operation(requests, names).items():
-        service = service_scope(key.service, query, renamed[key[:2]])
-        scope = service.of_endpoint(key.name, key.kind)
-        row = _operation_row(
-            key, select_endpoint(group, named.get(key, ()), scope), query
-        )
+        service = Scope.of_service(key.service, query.environment)
+        selection = select_endpoint(group, related[key[:2]], service)
+        row = _operation_row(key, selection, query)
         if key[:2] in served and is_health_check(key.name):
             row["healthCheck"] = True
         results.append(row)

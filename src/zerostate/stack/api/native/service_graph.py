@@ -13,7 +13,6 @@ from zerostate.stack.api.native.operations import (
     RedQuery,
     Selection,
     by_service,
-    contents_of,
     in_environment,
     mark_incomplete,
     parse_metrics_query,
@@ -21,7 +20,6 @@ from zerostate.stack.api.native.operations import (
     quantiles,
     red_fields,
     select_work,
-    service_scope,
     time_fields,
 )
 from zerostate.stack.api.native.schemas import (
@@ -161,7 +159,8 @@ def _edge(
         edge,
         Scope.of_service(fields["client"], query.environment),
         Scope.of_service(fields["server"], None if client else query.environment),
-        contents_of(outcomes, has_unmarked_failures="hasUnmarkedErrors" in fields),
+        has_failures=fields["errors"] > 0,
+        has_rejections="rejected" in fields,
     )
     return fields
 
@@ -174,13 +173,13 @@ def _service(
 ) -> ServiceRow:
     """Return a service's inbound call metrics, plus those of its other work if it has no calls."""
     measured = figures.measure(row.identity for row in spans)
-    scope = service_scope(service, query, measured.rows)
+    scope = Scope.of_service(service, query.environment)
     work, checks = select_work(measured, scope, query)
     received = work if measured.work is Work.SERVED else Selection([], scope)
     fields: ServiceRow = {
         "service": service,
         **received.figures(query),  # type: ignore[typeddict-item]  # optional keys follow
-        "condition": work.scope.condition,
+        "condition": work.condition,
     }
     if checks:
         fields["healthChecks"] = checks.figures(query)

@@ -22,7 +22,12 @@ from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import Reader, SeriesPage, SeriesQuery
 from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.model.records import Label
-from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS, unquote_name
+from zerostate.stack.traceql.fields import (
+    CONSTANTS,
+    INFERRED_VALUES,
+    INTRINSICS,
+    unquote_name,
+)
 from zerostate.stack.traceql.items import item_scope, of_matching_items
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -186,6 +191,8 @@ class AttributesApi:
         """Return a field's sorted values, and whether the result is partial."""
         if enum := _ENUMS.get(field.type):
             return [member.name.lower() for member in enum], False
+        if isinstance(field, Field) and field.intrinsic in INFERRED_VALUES:
+            return list(INFERRED_VALUES[field.intrinsic]), False
         if isinstance(field, Field) and (
             field.type is not Type.STRING or field.intrinsic in _UNLISTED
         ):

@@ -12,6 +12,7 @@ from zerostate.stack.store.aggregates.failure_shapes import failed_traces_of
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.evaluation.matching import all_of
+from zerostate.stack.store.evaluation.span_classes import SpanClasses, class_of, notable
 from zerostate.stack.store.model.records import SeriesQuery, Trace, TraceQuery
 from zerostate.stack.store.model.summaries import trace_title
 from zerostate.stack.traceql.syntax import (
@@ -120,6 +121,9 @@ class Analysis(Protocol):
     ) -> FailedTraces:
         """Return the shapes of the traces of `spans`, which must select only failed spans."""
 
+    async def classes(self, spans: SpanRange, timeout_s: float) -> SpanClasses:
+        """Return at least the classes of the notable ones of `spans`, or mark the result as incomplete."""
+
     async def split(
         self, spans: SpanRange, by: Expression | None
     ) -> tuple[Population, Population]:
@@ -184,6 +188,14 @@ class PlainAnalysis:
         table = await asyncio.to_thread(failed_traces_of, page.spans)
         is_full = len(page.spans) == query.limit or len(table) > limit
         return table[:limit], is_full or page.is_partial
+
+    async def classes(self, spans: SpanRange, timeout_s: float) -> SpanClasses:
+        spans = spans._replace(condition=all_of(spans.condition, notable()))
+        query = replace(spans.query(_MAX_SAMPLED_SPANS), timeout_s=timeout_s)
+        page = await self._reader.find_spans(query)
+        classes = await asyncio.to_thread(frozenset, map(class_of, page.spans))
+        is_cut = page.is_partial or len(page.spans) == query.limit
+        return SpanClasses(classes, is_complete=not is_cut)
 
     async def split(
         self, spans: SpanRange, by: Expression | None

@@ -2,13 +2,12 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, Protocol, final
 
 import pyarrow as pa
 
-from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.period_sample import (
@@ -22,12 +21,9 @@ from zerostate.stack.store.capabilities.period_sample import (
 )
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.contract import Reader
-from zerostate.stack.store.model.records import END_OF_TIME_NS, SpanOrigin, StoredSpan
-from zerostate.stack.store.model.sampling_weight import weight_of
-from zerostate.stack.store.model.standard_spans import facts_of
-from zerostate.trace_analysis.reading.columns.spans import SpanRecord, Spans
-from zerostate.trace_analysis.reading.origin import Origin
-from zerostate.trace_analysis.reading.shape import Shape
+from zerostate.stack.store.model.records import END_OF_TIME_NS, StoredSpan
+from zerostate.stack.store.model.span_records import columns_of, records_of
+from zerostate.trace_analysis.reading.columns.spans import Spans
 
 BUCKETS: Final = 2**BUCKET_BITS
 """The last two bytes of a trace id are its bucket. Samplers decide by the bytes before."""
@@ -64,34 +60,6 @@ def sample_order(ids: tuple[bytes, bytes]) -> tuple[bytes, ...]:
     return ids[0][-2:], *ids
 
 
-def columns_of(rows: Iterable[StoredSpan]) -> Spans:
-    """Convert stored spans to columns."""
-    return Spans.of(_records(rows))
-
-
-def _records(rows: Iterable[StoredSpan]) -> list[SpanRecord]:
-    origins: dict[int, Origin] = {}
-
-    def record(row: StoredSpan) -> SpanRecord:
-        span, failed = row.span, row.span.status.code == StatusCode.ERROR
-        if id(row.origin) not in origins:
-            origins[id(row.origin)] = _origin(row.origin)
-        return SpanRecord(
-            span.trace_id,
-            span.span_id,
-            span.parent_span_id,
-            span.start_ns,
-            span.end_ns,
-            Shape.of_facts(facts_of(row)),
-            origins[id(row.origin)],
-            failed,
-            weight_of(span.trace_state),
-            [(link.trace_id, link.span_id) for link in span.links],
-        )
-
-    return list(map(record, list(rows)))
-
-
 def _period(rows: Sequence[StoredSpan], first_ns: int, last_ns: int) -> Spans:
     if not rows:
         return Spans.of(())
@@ -111,16 +79,12 @@ def _period(rows: Sequence[StoredSpan], first_ns: int, last_ns: int) -> Spans:
     at, steps = candidates(keys, first_ns, last_ns)
     keys = keys.take(at)
     factors = sample_factors(keys, steps)
-    kept = _records(rows[each] for each in at[factors > 0])
+    kept = records_of(rows[each] for each in at[factors > 0])
     sample = Spans.of(
         record._replace(weight=record.weight * factor)
         for record, factor in zip(kept, factors[factors > 0].tolist(), strict=True)
     )
     return sample._replace(cut_steps_s=cut_steps_s(keys, steps, first_ns))
-
-
-def _origin(origin: SpanOrigin) -> Origin:
-    return Origin.of(origin.service_name, dict(origin.resource.attributes))
 
 
 @final

@@ -1,7 +1,7 @@
 """The `queries.backend.BackendSelection` implementation for the ClickHouse span table."""
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass, replace
 from typing import Any, Final, Self
 
 import pyarrow as pa
@@ -9,6 +9,7 @@ from sqlglot import exp
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
+from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import (
     started_between,
@@ -23,6 +24,7 @@ from zerostate.stack.store.clickhouse.fields import (
 from zerostate.stack.store.clickhouse.intervals import Intervals
 from zerostate.stack.store.clickhouse.long_conditions import compile_condition
 from zerostate.stack.store.clickhouse.schema import TRACES, Schema
+from zerostate.stack.store.clickhouse.span_reading import sampled_spans
 from zerostate.stack.store.model.records import (
     END_OF_TIME_NS,
 )
@@ -42,6 +44,7 @@ from zerostate.stack.store.queries.backend import (
 )
 from zerostate.stack.store.queries.expressions import Column, compile_column
 from zerostate.stack.traceql.syntax import Attribute, Type
+from zerostate.trace_analysis.reading.columns.spans import Spans
 
 _SPANS: Final = f"""
 SELECT unhex(TraceId) AS trace_id, unhex(SpanId) AS span_id,
@@ -94,23 +97,35 @@ class ClickHouseSelection:
         return self
 
     def table(
-        self, statement: exp.Query, columns: Columns, schema: pa.Schema
+        self, statement: exp.Query, columns: Columns, schema: pa.Schema, extra: str = ""
     ) -> pa.Table:
-        tables = {SPANS: self._spans(columns, self.condition, self.extra)}
+        tables = {SPANS: self._spans(columns, self.condition, self.extra + extra)}
         return self.client.table(
             with_ctes(tables, to_clickhouse_sql(statement)), self.deadline_s
         ).cast(schema)
 
+    def narrowed(
+        self, first_ns: int, last_ns: int, trace_ids: Collection[bytes] = ()
+    ) -> Self:
+        further = started_between(first_ns, last_ns)
+        if trace_ids:
+            further = further.and_(
+                exp.column("TraceId").isin(*map(bytes.hex, trace_ids))
+            )
+        return replace(
+            self,
+            condition=exp.and_(self.condition, further),
+            first_start_ns=max(self.first_start_ns, first_ns),
+            last_start_ns=min(self.last_start_ns, last_ns),
+        )
+
+    def analysed_traces(self) -> Spans:
+        return sampled_spans(replace(self, condition=self._of_traces), BUCKETS)
+
     def complete_traces(self, columns: Columns) -> pa.Table:
         condition = to_clickhouse_sql(self.condition)
-        table = self.schema.table(TRACES)
-        # No index applies to the hash, so nothing wrong is cached; see `client._settings`.
-        key = "cityHash64(TraceId)" if self.client.caches_conditions else "TraceId"
-        trace_ids = f"SELECT {key} FROM {table} WHERE {condition}"  # noqa: S608  # our names
-        spans = self._spans(columns, self._trace_window, f", {condition} AS {MATCHED}")
-        statement = (
-            f"{spans} AND {key} GLOBAL IN ({trace_ids}) LIMIT {MAX_LOADED_SPANS + 1}"
-        )
+        spans = self._spans(columns, self._of_traces, f", {condition} AS {MATCHED}")
+        statement = f"{spans} LIMIT {MAX_LOADED_SPANS + 1}"
         result = check_size(
             self.client.table(
                 with_ctes(self._clients(columns), statement), self.deadline_s
@@ -128,6 +143,16 @@ class ClickHouseSelection:
                 ]
             )
         )
+
+    @property
+    def _of_traces(self) -> exp.Expr:
+        """Return a condition for the spans of the traces that have a selected span."""
+        # No index applies to the hash, so nothing wrong is cached; see `client._settings`.
+        key = "cityHash64(TraceId)" if self.client.caches_conditions else "TraceId"
+        table, condition = self.schema.table(TRACES), to_clickhouse_sql(self.condition)
+        clients = self._clients({})
+        ids = with_ctes(clients, f"SELECT {key} FROM {table} WHERE {condition}")  # noqa: S608  # our names
+        return exp.and_(self._trace_window, exp.Var(this=f"{key} GLOBAL IN ({ids})"))
 
     @property
     def _trace_window(self) -> exp.Expr:

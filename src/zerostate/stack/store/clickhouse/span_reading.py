@@ -5,9 +5,8 @@ half a second to plan a statement with one column for each attribute.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 from functools import cache
-from typing import Final
+from typing import Final, Protocol
 
 import numpy as np
 import pyarrow as pa
@@ -17,7 +16,6 @@ from sqlglot import exp, parse_one
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.clickhouse.fields import MAPS
-from zerostate.stack.store.clickhouse.selection import ClickHouseSelection
 from zerostate.stack.store.queries.backend import SPANS, Columns
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.span_facts import (
@@ -71,6 +69,14 @@ _FIELDS: Final = {
 }
 
 
+class Readable(Protocol):
+    """The part of `selection.ClickHouseSelection` that this module uses."""
+
+    def table(
+        self, statement: exp.Query, columns: Columns, schema: pa.Schema, extra: str = ""
+    ) -> pa.Table: ...
+
+
 def _arrays_sql(name: str, column: str, keys: Iterable[str]) -> str:
     """Return the SQL of two columns: those of `keys` that a map has, and their values."""
     wanted = ", ".join(exp.convert(key).sql("clickhouse") for key in keys)
@@ -89,7 +95,7 @@ _ARRAYS: Final = _arrays_sql(
 ) + _arrays_sql("resource", MAPS[Scope.RESOURCE], _RESOURCE_KEYS)
 
 
-def sampled_spans(selection: ClickHouseSelection, buckets: int) -> Spans:
+def sampled_spans(selection: Readable, buckets: int) -> Spans:
     """Read the spans of the traces in the first `buckets`.
 
     Raises:
@@ -100,16 +106,15 @@ def sampled_spans(selection: ClickHouseSelection, buckets: int) -> Spans:
     return _spans_of(table, table["span_weight"])
 
 
-def weighted_spans(selection: ClickHouseSelection, factor: str) -> Spans:
+def weighted_spans(selection: Readable, factor: str) -> Spans:
     """Read all spans of a selection, and multiply their weights by its column `factor`."""
     table = _table(selection, BUCKETS, factor)
     return _spans_of(table, pc.multiply(table["span_weight"], table[factor]))
 
 
-def _table(selection: ClickHouseSelection, buckets: int, factor: str) -> pa.Table:
+def _table(selection: Readable, buckets: int, factor: str) -> pa.Table:
     statement, schema = _query(buckets, factor)
-    with_arrays = replace(selection, extra=selection.extra + _ARRAYS)
-    return with_arrays.table(statement, _COLUMNS, schema)
+    return selection.table(statement, _COLUMNS, schema, _ARRAYS)
 
 
 @cache

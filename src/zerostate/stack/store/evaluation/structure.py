@@ -8,7 +8,11 @@ from typing import Final, final
 from zerostate.stack.otlp import Span
 from zerostate.stack.store.model.records import StoredSpan, Trace
 from zerostate.stack.store.model.shared_ids import separate_shared_ids
-from zerostate.stack.traceql.syntax import Relation
+from zerostate.stack.store.model.span_records import columns_of
+from zerostate.stack.store.model.work_fields import WORK_LABELS
+from zerostate.stack.traceql.syntax import Intrinsic, Relation
+from zerostate.trace_analysis.reading.columns.spans import find, keys_of
+from zerostate.trace_analysis.reading.columns.work import MISSING, WorkColumns
 
 
 @final
@@ -71,6 +75,21 @@ class TraceTree:
                     counter += 1
                     intervals[id_] = left_bounds[id_], counter
         return intervals
+
+    def inferred(self, intrinsic: Intrinsic, span: Span) -> str | None:
+        """Return the value of one of the `INFERRED` intrinsics, if the span has one."""
+        work, rows = self._work
+        labels = WORK_LABELS[intrinsic](work)
+        code = labels.codes[rows[span.span_id]]
+        return None if code == MISSING else str(labels.texts[code])
+
+    @cached_property
+    def _work(self) -> tuple[WorkColumns, dict[bytes, int]]:
+        """The model of the trace, and the row that each span id has in it."""
+        work = WorkColumns(columns_of(self.spans))
+        ids = [(row.span.trace_id, row.span.span_id) for row in self.spans]
+        rows = find(work.spans.rows["key"], keys_of(ids)).tolist()
+        return work, dict(zip(_ids(self.spans), rows, strict=True))
 
     def child_count(self, span: Span) -> int:
         return len(self._children.get(span.span_id, ()))

@@ -26,6 +26,7 @@ from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.traceql.integers import truncation_conditions
 from zerostate.stack.traceql.items import item_scope
 from zerostate.stack.traceql.syntax import (
+    INFERRED,
     Attribute,
     Binary,
     Expression,
@@ -379,3 +380,6 @@ def _intrinsic(  # noqa: C901, PLR0912  # a table
             yield root.span.name
         case Intrinsic.TRACE_ROOT_SERVICE if root:
             yield root.origin.service_name
+        case _ if intrinsic in INFERRED:
+            if (text := tree.inferred(intrinsic, span)) is not None:
+                yield text

@@ -32,6 +32,7 @@ def facts_of(row: StoredSpan) -> SpanFacts:
         row.origin.scope.name,
         is_root=not span.parent_span_id,
         duration_ns=span.duration_ns,
+        is_ok=span.status.code == StatusCode.OK,
     )
 
 

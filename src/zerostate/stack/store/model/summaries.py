@@ -46,7 +46,12 @@ class TitleSpan(NamedTuple):
         )
         error = message if self.status == StatusCode.ERROR else None
         sent = SpanFacts(
-            self.operation or "", self.kind, attributes, error, self.scope or ""
+            self.operation or "",
+            self.kind,
+            attributes,
+            error,
+            self.scope or "",
+            is_ok=self.status == StatusCode.OK,
         )
         return AnalysedSpan.of(timed, self.service, sent)
 

@@ -26,6 +26,7 @@ from zerostate.stack.store.capabilities.analysis import (
     TraceSize,
     report_timeout,
 )
+from zerostate.stack.store.evaluation.span_classes import SpanClasses
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S, Trace, TraceQuery
 from zerostate.stack.store.queries.backend import (
     SPANS,
@@ -37,6 +38,7 @@ from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.failed_spans import failed_traces_query
 from zerostate.stack.store.queries.planner import plan_selections
 from zerostate.stack.store.queries.search import newest_in
+from zerostate.stack.store.queries.span_classes import classes_of
 from zerostate.stack.store.queries.titles import find_titles
 from zerostate.stack.store.queries.trace_sample import sample_of
 from zerostate.stack.traceql.syntax import (
@@ -113,6 +115,14 @@ class SqlAnalysis:
     ) -> FailedTraces:
         limit = min(limit, MAX_FAILED_TRACES)
         return await self._run(partial(_failed_traces, spans, limit, timeout_s))
+
+    async def classes(self, spans: SpanRange, timeout_s: float) -> SpanClasses:
+        def list_classes(snapshot: BackendSnapshot) -> SpanClasses:
+            return classes_of(spans, snapshot.with_deadline(monotonic() + timeout_s))
+
+        with suppress(QueryDeadlineError, TooManySpansError):
+            return await self._run(list_classes)
+        return SpanClasses(frozenset(), is_complete=False)
 
     async def split(
         self, spans: SpanRange, by: Expression | None

@@ -24,6 +24,7 @@ from zerostate.stack.store.context.result_memory import (
 from zerostate.stack.store.model.records import Operation, Trace, TraceQuery
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Attribute, Expression, Type
+from zerostate.trace_analysis.reading.columns.spans import Spans
 
 MAX_PARENT_GAP_NS: Final = 3600 * 10**9
 """Maximum gap between the start times of a parent and its child that are joined.
@@ -131,7 +132,7 @@ class Selection(Protocol):
         """Run `statement` with `SPANS` bound to this selection plus `columns`."""
 
     def present_attributes(
-        self, attributes: Iterable[Attribute]
+        self, attributes: Iterable[Attribute], /
     ) -> Iterable[Attribute]:
         """Filter `attributes` to those that the selected spans may have."""
 
@@ -148,6 +149,18 @@ class BackendSelection(Selection, Protocol):
         """Like `rows`, but return an Arrow table, for large results.
 
         `columns` must not reference `CLIENTS`.
+        """
+
+    def narrowed(
+        self, first_ns: int, last_ns: int, trace_ids: Collection[bytes] = ()
+    ) -> "BackendSelection":
+        """Return the selected spans that started in a range, optionally only in some traces."""
+
+    def analysed_traces(self) -> Spans:
+        """Return the spans of `complete_traces` as analyses read them.
+
+        Raises:
+            TooManySpansError: They are too many.
         """
 
     def complete_traces(self, columns: Columns) -> pa.Table:

@@ -26,6 +26,7 @@ from zerostate.stack.store.queries.backend import (
     BackendSnapshot,
     Columns,
     Selection,
+    check_size,
     empty_spans_table,
 )
 from zerostate.stack.store.queries.expressions import Column
@@ -34,6 +35,7 @@ from zerostate.stack.store.queries.span_ids import Mask
 from zerostate.stack.store.queries.summaries import load_summaries
 from zerostate.stack.store.queries.tables import table_rows
 from zerostate.stack.store.queries.vector_eval import VectorEvaluator
+from zerostate.stack.store.queries.work_candidates import work_parts
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Binary,
@@ -49,6 +51,7 @@ from zerostate.stack.traceql.syntax import (
     Type,
     is_span_level,
 )
+from zerostate.stack.traceql.tree import has_inferred
 
 _RECHECK_SPANS: Final = 100
 """Spans loaded at a time to recheck tags. False positives are rare."""
@@ -67,8 +70,15 @@ def plan_selections(
     if traceql is None or is_span_level_query(traceql):
         yield from snapshot.matching(query, condition)
         return
-    for chunk in snapshot.matching(query, condition, in_memory=True):
-        yield TraceLevelSelection(chunk, traceql)
+    if not has_inferred(traceql):
+        for chunk in snapshot.matching(query, condition, in_memory=True):
+            yield TraceLevelSelection(snapshot, chunk, traceql)
+        return
+    for chunk in snapshot.matching(query, condition):
+        # Dividing a chunk takes queries, which this spares a caller that has enough.
+        yield _NoSpans(chunk.last_start_ns)
+        for part in work_parts(snapshot, chunk, traceql):
+            yield TraceLevelSelection(snapshot, part, traceql, is_divided=True)
 
 
 def load_matching_traces(
@@ -146,7 +156,7 @@ def select_in_range(
     )
     if is_span_level_query(spans) and not of_traces:
         return candidates
-    return TraceLevelSelection(candidates, spans)
+    return TraceLevelSelection(snapshot, candidates, spans)
 
 
 def is_span_level_query(query: SpansetExpression) -> bool:
@@ -198,21 +208,51 @@ def necessary_condition(query: SpansetExpression) -> Expression | None:
 
 
 def _span_level_part(condition: Expression | None) -> Expression | None:
-    """Return the conjuncts of `condition` that depend only on the span itself."""
+    """Return what `condition` requires of the span itself."""
     if is_span_level(condition):
         return condition
     match condition:
         case Binary(operator="&&", left=left, right=right):
             return all_of(_span_level_part(left), _span_level_part(right))
+        case Binary(operator="||", left=left, right=right):
+            first, second = _span_level_part(left), _span_level_part(right)
+            if first is not None and second is not None:
+                return Binary("||", first, second, Type.BOOLEAN)
     return None
 
 
 @dataclass(frozen=True, slots=True)
-class TraceLevelSelection:
-    """A selection that applies a trace-level query, in memory, to candidate spans."""
+class _NoSpans:
+    """An empty selection, which only bounds the start times of those that follow it."""
 
+    last_start_ns: int
+
+    def rows(
+        self, statement: exp.Query, columns: Columns = NO_COLUMNS
+    ) -> list[tuple[Any, ...]]:
+        return table_rows(empty_spans_table(columns), statement)
+
+    def present_attributes(
+        self, _attributes: Iterable[Attribute], /
+    ) -> Iterable[Attribute]:
+        return ()
+
+    def with_attribute(self, _attribute: Attribute, /) -> Self:
+        return self
+
+
+@dataclass(frozen=True, slots=True)
+class TraceLevelSelection:
+    """A selection that applies a trace-level query, in memory, to candidate spans.
+
+    Attributes:
+        is_divided: Whether the candidates are one of the `work_parts`.
+    """
+
+    snapshot: BackendSnapshot
     candidates: BackendSelection
     query: SpansetExpression
+    is_divided: bool = False
     _cache: dict[tuple[tuple[str, Column], ...], pa.Table] = field(default_factory=dict)
 
     @property
@@ -228,7 +268,7 @@ class TraceLevelSelection:
         """Return the `STRUCTURE_COLUMNS` and `columns` of the matching spans."""
         key = tuple(columns.items())
         if key not in self._cache:
-            self._cache[key] = self._select(columns)
+            self._cache[key] = self._select_in_parts(columns)
         return self._cache[key]
 
     def present_attributes(
@@ -240,23 +280,39 @@ class TraceLevelSelection:
         """Return `self`, so that all statements share the cached result."""
         return self
 
-    def _select(self, columns: Columns) -> pa.Table:
+    def _select_in_parts(self, columns: Columns) -> pa.Table:
+        if self.is_divided or not any(
+            map(has_inferred, (self.query, *columns.values()))
+        ):
+            return self._select(self.candidates, columns)
+        tables: list[pa.Table] = []
+        for part in work_parts(self.snapshot, self.candidates, self.query):
+            tables.append(self._select(part, columns))
+            check_size(pa.concat_tables(tables, promote_options="permissive"))
+        if not tables:
+            return empty_spans_table(columns)
+        return pa.concat_tables(tables, promote_options="permissive")
+
+    def _select(self, candidates: BackendSelection, columns: Columns) -> pa.Table:
         needed: dict[Column, str] = {}
+        analysed = candidates.analysed_traces
 
         def plan(column: Column) -> pa.Array:
             needed.setdefault(column, f"needed{len(needed)}")
             return empty_spans_table({"value": column})["value"].combine_chunks()
 
         # A dry run on an empty table collects the required columns.
-        self._evaluate(VectorEvaluator(Forest(empty_spans_table({})), plan), columns)
+        dry_run = VectorEvaluator(Forest(empty_spans_table({})), plan, analysed)
+        self._evaluate(dry_run, columns)
         named = {name: column for column, name in needed.items()}
-        forest = Forest(self.candidates.complete_traces(named))
+        forest = Forest(candidates.complete_traces(named))
         table = forest.table
 
         def column_of(column: Column) -> pa.Array:
             return table[needed[column]].combine_chunks()
 
-        mask, values = self._evaluate(VectorEvaluator(forest, column_of), columns)
+        evaluator = VectorEvaluator(forest, column_of, analysed)
+        mask, values = self._evaluate(evaluator, columns)
         mask &= table[MATCHED].to_numpy()
         table = table.select(STRUCTURE_COLUMNS)
         for name, value in values.items():

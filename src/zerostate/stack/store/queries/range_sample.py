@@ -48,11 +48,19 @@ class SpanKey(NamedTuple):
     """The number of stored spans that this one represents."""
 
 
+class Counts(NamedTuple):
+    """The number of spans by group and slice, and whether any has a sampling weight."""
+
+    spans: np.ndarray
+    is_weighted: bool
+
+
 def draw(
     between: Callable[[int, int], Selection],
     edges_ns: Sequence[int],
     chosen: tuple[exp.Expr, Columns],
     size: int,
+    count: Callable[[Sequence[int]], Counts],
 ) -> tuple[list[SpanKey], dict[str, SpanSample]]:
     """Return about `size` spans of each group, and a description of each group's sample.
 
@@ -61,10 +69,10 @@ def draw(
         edges_ns: The start of each slice, and the end of the last.
         chosen: The column ``chosen``, which is true for selected spans, and those it needs.
         size: The number of spans.
+        count: Returns the `count_groups` of the whole range, given the edges of the slices.
     """
     edges_ns = [*edges_ns[: -1 : math.ceil(len(edges_ns) / _MAX_SLICES)], edges_ns[-1]]
-    spans = between(edges_ns[0], edges_ns[-1] - 1)
-    counts, is_weighted = _count(spans, edges_ns, chosen)
+    counts, is_weighted = count(edges_ns)
     is_short = edges_ns[-1] - edges_ns[0] <= _SHORT_RANGE_NS
     draws = _SHORT_RANGE_SLICES if is_short else SAMPLED_SLICES
     estimates = _choose_slices(counts, draws)
@@ -100,10 +108,9 @@ def draw(
     }
 
 
-def _count(
+def count_groups(
     spans: Selection, edges_ns: Sequence[int], chosen: tuple[exp.Expr, Columns]
-) -> tuple[np.ndarray, bool]:
-    """Return the span counts by group and slice, and whether any has a sampling weight."""
+) -> Counts:
     slices = range(len(edges_ns) - 1)
     number = exp.cast(exp.Var(this=_slice_sql(edges_ns, slices)), "BIGINT")
     statement = select(number, chosen[0], "count(*)", f"max({WEIGHT.name})").from_(
@@ -114,7 +121,7 @@ def _count(
     counts = np.zeros((2, len(slices)), np.int64)
     for index, is_selected, count, _ in rows:
         counts[int(bool(is_selected)), index] += count
-    return counts, any(weight != 1 for *_, weight in rows)
+    return Counts(counts, any(weight != 1 for *_, weight in rows))
 
 
 def _slice_sql(edges_ns: Sequence[int], slices: range) -> str:

@@ -67,6 +67,8 @@ class Search:
     def __init__(self, snapshot: BackendSnapshot, query: TraceQuery) -> None:
         self._snapshot = snapshot.with_deadline(monotonic() + query.timeout_s)
         self._query = snapshot.adapt_query(query)
+        self._selections = iter(list[Selection]())
+        """The selections that are older than all in the heap."""
         self._heap: list[_Candidate] = []
         self._seen: set[bytes] = set()
         self._pending: list[tuple[int, bytes]] = []
@@ -78,11 +80,8 @@ class Search:
         is_partial = False
         try:
             self._query = resolve_query_links(self._snapshot, self._query)
-            self._heap = [
-                _Candidate((-selection.last_start_ns, b""), selection)
-                for selection in plan_selections(self._snapshot, self._query)
-            ]
-            heapq.heapify(self._heap)
+            self._selections = plan_selections(self._snapshot, self._query)
+            self._push_next_selection()
             while (self._heap or self._pending) and not self._is_complete():
                 if count := self._ready_count():
                     self._load(self._snapshot, count)
@@ -127,6 +126,12 @@ class Search:
             )
         self._pending += ((-ns, key) for key, ns in rows if key not in self._seen)
         self._pending.sort()
+        if not candidate.last_limit:
+            self._push_next_selection()
+
+    def _push_next_selection(self) -> None:
+        if (spans := next(self._selections, None)) is not None:
+            heapq.heappush(self._heap, _Candidate((-spans.last_start_ns, b""), spans))
 
     def _ready_count(self) -> int:
         """Return the number of pending traces to load, or 0 to query a selection first."""

@@ -1,12 +1,13 @@
 """TraceQL metrics queries for SQL backends."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from time import monotonic
 from typing import Any, Final, final
 
+import numpy as np
 from sqlglot import exp, select
 
 from zerostate.errors import QueryDeadlineError
@@ -63,7 +64,7 @@ from zerostate.stack.store.queries.points import (
     step_start,
     weight_columns,
 )
-from zerostate.stack.store.queries.range_sample import draw
+from zerostate.stack.store.queries.range_sample import Counts, count_groups, draw
 from zerostate.stack.traceql.syntax import (
     Attribute,
     Compare,
@@ -71,12 +72,15 @@ from zerostate.stack.traceql.syntax import (
     Filter,
     MetricsFilter,
     MetricsFunction,
+    Pipeline,
     Scope,
     SeriesExpression,
+    SpansetExpression,
     Top,
     Type,
     is_span_level,
 )
+from zerostate.stack.traceql.tree import has_inferred
 
 _GROWTH: Final = 4
 """Factor by which each successive window grows.
@@ -181,7 +185,11 @@ class _SeriesEvaluator:
             yield from sampled
             return
         measure = series.measure
-        expressions = () if isinstance(measure, Compare) else (measure.of, *measure.by)
+        expressions = (
+            (measure.selection.condition,)
+            if isinstance(measure, Compare)
+            else (measure.of, *measure.by)
+        )
         select_spans = partial(
             select_in_range,
             self._snapshot,
@@ -213,10 +221,13 @@ class _SeriesEvaluator:
             else Compare(Filter(None), 0, None, None)
         )
         keys, samples = draw(
-            partial(select_in_range, snapshot, series.spans, of_traces=False),
+            partial(
+                select_in_range, snapshot, series.spans, of_traces=has_inferred(compare)
+            ),
             [*snapshot.slice_starts(first_ns, end_ns - 1), end_ns],
             chosen_column(compare),
             query.sample_spans,
+            partial(self._count_groups, series.spans, compare),
         )
         if compare is measure:
             # The search for causes reads the traces of these spans too.
@@ -227,6 +238,23 @@ class _SeriesEvaluator:
         if points is not None:
             self.samples = samples
         return points
+
+    def _count_groups(
+        self, spans: SpansetExpression, compare: Compare, edges_ns: Sequence[int]
+    ) -> Counts:
+        def count(own: SpansetExpression, split: Compare) -> Counts:
+            times = edges_ns[0], edges_ns[-1] - 1
+            selection = select_in_range(self._snapshot, own, *times, of_traces=False)
+            return count_groups(selection, edges_ns, chosen_column(split))
+
+        if not has_inferred(compare):
+            return count(spans, compare)
+        # Counted apart, the selected spans need only the traces that may have one.
+        by_time = replace(compare, selection=Filter(None))
+        total = count(spans, by_time)
+        _, selected = count(Pipeline(spans, (compare.selection,)), by_time).spans
+        others = (total.spans.sum(axis=0) - selected).clip(0)
+        return total._replace(spans=np.stack([others, selected]))
 
     def _span_comparison(self, spans: Selection, compare: Compare) -> Iterable[Point]:
         points = compare_few(self._snapshot, spans, compare, self._query)

@@ -60,6 +60,7 @@ SPAN_KEYS: Final = tuple(
             *keys.CALL_KEYS,
             *(*keys.CODE_FILE, *keys.CODE_LINE, *keys.CODE_FUNCTION),
             *keys.NETWORK_KEYS.values(),
+            *senders.SUCCESS_MARKS,
             *SERVER_KEYS,
         )
     )
@@ -92,6 +93,7 @@ class Readers:
         self._names = names
         kinds = spans["kind"].to_numpy()
         self.is_server: Final[Array] = kinds == SpanKind.SERVER
+        self.is_consumer: Final[Array] = kinds == SpanKind.CONSUMER
         self.is_failed: Final[Array] = spans["status"].to_numpy() == StatusCode.ERROR
         is_root = spans["parent_id"].is_null().to_numpy()
         self.is_internal_root: Final[Array] = is_root & (kinds <= SpanKind.INTERNAL)
@@ -103,7 +105,12 @@ class Readers:
         if key == keys.ERROR_MESSAGE:
             return self.is_failed
         if key in senders.THROWN:
-            return self.is_failed | self.is_server | self.is_internal_root
+            return (
+                self.is_failed
+                | self.is_server
+                | self.is_consumer
+                | self.is_internal_root
+            )
         return np.ones_like(self.is_server) if key in SERVER_KEYS else ~self.is_server
 
     @cached_property
@@ -115,7 +122,7 @@ class Readers:
 def distinct_facts(
     spans: pa.Table, facts: Mapping[str, pa.ChunkedArray], readers: Readers
 ) -> tuple[Array, Iterator[dict[str, Any]]]:
-    """Like `distinct_rows`, with the fields ``kind``, ``is_root`` and ``duration_ns`` added."""
+    """Like `distinct_rows`, with the fields ``kind``, ``is_root``, ``is_ok`` and ``duration_ns`` added."""
     present = {k: each for k, each in facts.items() if each.null_count < len(each)}
     wanted = {key: readers.of(key) for key in present.keys() & senders.THROWN}
     has_thrown = np.zeros(len(spans), bool)
@@ -139,6 +146,8 @@ def distinct_facts(
         codes[key] = np.where(is_wanted, codes[key], -1)
     codes["is_root"] = readers.is_unserved_root.astype(np.int32) - 1
     values["is_root"] = [True]
+    codes["is_ok"] = (spans["status"].to_numpy() == StatusCode.OK).astype(np.int32) - 1
+    values["is_ok"] = [True]
     steps = np.searchsorted(DURATION_STEPS_NS, spans["duration_ns"].to_numpy(), "right")
     codes["duration_ns"] = steps * (spans["kind"].to_numpy() > SpanKind.INTERNAL) - 1
     values["duration_ns"] = list(DURATION_STEPS_NS)

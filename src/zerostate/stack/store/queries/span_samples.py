@@ -196,6 +196,7 @@ def _shape(items: tuple[tuple[str, Any], ...]) -> Shape:
         facts.get("scope", ""),
         is_root="is_root" in facts,
         duration_ns=facts.get("duration_ns", 0),
+        is_ok="is_ok" in facts,
     )
     return Shape.of_facts(sent)
 

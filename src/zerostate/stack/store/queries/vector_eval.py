@@ -1,6 +1,7 @@
 """Vectorised TraceQL evaluation over complete traces, equivalent to `evaluation`."""
 
 from collections.abc import Callable
+from functools import cached_property
 from typing import Final, final
 
 import numpy as np
@@ -8,8 +9,11 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from zerostate.stack.otlp import SpanKind
 from zerostate.stack.patterns import anchored
+from zerostate.stack.store.capabilities.period_sample import id_columns
 from zerostate.stack.store.evaluation.values import ARITHMETIC
+from zerostate.stack.store.model.work_fields import WORK_LABELS
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.store.queries.forest import Forest, encode_pairs, encode_values
 from zerostate.stack.store.queries.span_ids import NONE, Mask, Numbers
@@ -42,6 +46,8 @@ from zerostate.stack.traceql.syntax import (
     Unary,
     is_span_level,
 )
+from zerostate.trace_analysis.reading.columns.spans import Spans, span_keys
+from zerostate.trace_analysis.reading.columns.work import MISSING, WorkColumns
 
 Floats = npt.NDArray[np.float64]
 """Numeric values, with NaN for missing ones."""
@@ -75,10 +81,16 @@ class VectorEvaluator:
     Spansets are represented as an array that holds each span's set id, or `NONE`.
     """
 
-    def __init__(self, forest: Forest, column: Callable[[Column], pa.Array]) -> None:
-        """Use the `column` callback to evaluate span-level expressions."""
+    def __init__(
+        self,
+        forest: Forest,
+        column: Callable[[Column], pa.Array],
+        analysed: Callable[[], Spans],
+    ) -> None:
+        """Use `column` to evaluate span-level expressions, and `analysed` for inferred ones."""
         self._forest = forest
         self._column = column
+        self._analysed = analysed
 
     def selected(self, query: SpansetExpression) -> Mask:
         return _mask(self._sets(query, self._forest.trace) != NONE)
@@ -86,6 +98,8 @@ class VectorEvaluator:
     def values(self, column: Column) -> pa.Array:
         if column.expression is None or is_span_level(column.expression):
             return self._column(column)
+        if column.type is Type.BOOLEAN:
+            return pa.array(self.condition(column.expression))
         if column.type is Type.STRING:
             return self._strings(column.expression)
         numbers = self._numbers(column.expression)
@@ -236,7 +250,28 @@ class VectorEvaluator:
             case Field(intrinsic=intrinsic) if intrinsic in _ROOT_FIELDS:
                 names = self._column(Column(_ROOT_FIELDS[intrinsic], Type.STRING))
                 return names.take(pa.array(self._roots(), mask=self._roots() == NONE))
+            case Field(intrinsic=intrinsic) if intrinsic in WORK_LABELS:
+                return self._inferred(intrinsic)
         return self._column(Column(expression, Type.STRING))
+
+    def _inferred(self, intrinsic: Intrinsic) -> pa.Array:
+        if not len(self._forest):
+            return pa.array([], pa.string())
+        work, rows = self._work
+        codes, texts = WORK_LABELS[intrinsic](work).at(rows)
+        return pa.array(texts, pa.string()).take(pa.array(codes, mask=codes == MISSING))
+
+    @cached_property
+    def _work(self) -> tuple[WorkColumns, Numbers]:
+        """The model of the traces, and the row that each span of the forest has in it."""
+        work = WorkColumns(self._analysed())
+        table = self._forest.table
+        keys = span_keys(
+            *id_columns(table["trace_id"], 16), *id_columns(table["span_id"], 8)
+        )
+        return work, work.spans.locate(
+            keys, table["kind"].to_numpy() == SpanKind.SERVER
+        )
 
     def _roots(self) -> Numbers:
         """Return the row of each span's trace root: the earliest span without a parent."""

@@ -14,6 +14,7 @@ from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.saturation import Meters, Periods
+from zerostate.trace_analysis.incidents.measure.summaries import OTHER_OPERATIONS
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.reasons.samples import (
@@ -31,7 +32,6 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     STEP_S,
 )
 from zerostate.trace_analysis.reading.columns.spans import Array
-from zerostate.trace_analysis.reading.conditions import may_imply_failure
 from zerostate.trace_analysis.reading.origin import Origin
 from zerostate.trace_analysis.reading.service_names import (
     environment_condition,
@@ -39,6 +39,9 @@ from zerostate.trace_analysis.reading.service_names import (
     service_condition,
 )
 from zerostate.trace_analysis.reading.tables.conventions import SDK_LOGGERS
+
+_MAX_OPERATIONS: Final = 20
+"""Keeps the query of a reason within the length limit of a URL."""
 
 _MAX_ORIGINS: Final = 50
 _MAX_ALTERNATIVES: Final = 10
@@ -275,7 +278,7 @@ class Case:
 
     def query(self, *conditions: str) -> EvidenceQuery:
         """Return the search for the affected traces that have a span with the conditions."""
-        own = any_of(map(self._condition, [self.main, *self.alike]))
+        own = any_of(dict.fromkeys(map(self._condition, [self.main, *self.alike])))
         filters = [own, " && ".join(conditions)] if conditions else [own]
         return EvidenceQuery("traces", " && ".join(f"{{ {each} }}" for each in filters))
 
@@ -292,7 +295,7 @@ class Case:
         if symptom.effect is Effect.FAILING:
             traces = self.spans_of(self.sample.affected)
             if any(each.is_implied_failure for spans in traces for each in spans):
-                return f"{service} && (status = error || {may_imply_failure()})"
+                return f"{service} && span:outcome = failed"
             return f"{service} && status = error"
         if symptom.series.signal is Signal.QUEUE or symptom.effect in _UNTIMED:
             return service
@@ -302,7 +305,22 @@ class Case:
             if each.series.service == symptom.series.service
         )
         # Times have only 7 digits, and may have been rounded up.
-        return f"{service} && duration >= {int(float(min(times_s)) * 999.999)}ms"
+        is_slow = f"duration >= {int(float(min(times_s)) * 999.999)}ms"
+        return " && ".join([service, *self._operations(symptom), is_slow])
+
+    def _operations(self, symptom: Symptom) -> list[str]:
+        """Return the condition for the affected operations of a service, if they are few.
+
+        Another operation may always have been as slow.
+        """
+        names = {
+            each.series.operation
+            for each in (symptom, *self.alike)
+            if each.series.service == symptom.series.service
+        }
+        if len(names) > _MAX_OPERATIONS or names & {"", OTHER_OPERATIONS}:
+            return []
+        return [any_of(f"work:name = {literal(name)}" for name in sorted(names))]
 
 
 def literal(value: object) -> str:

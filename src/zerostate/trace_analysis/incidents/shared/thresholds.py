@@ -131,8 +131,6 @@ are awaited. A program that is stopped exports them once more."""
 MISSED_PERIODS: Final = 2.5
 """A periodic job has stopped when it has missed two runs."""
 
-MAX_REQUEST_S: Final = 300
-"""A longer request has no own time, and its calls count as requests themselves."""
 
 EXPORT_DELAY_S: Final = 7
 """The wait for new spans, which SDKs export every 5 s by default."""

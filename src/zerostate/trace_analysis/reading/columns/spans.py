@@ -13,6 +13,12 @@ from zerostate.units import NS_PER_S
 
 Array: TypeAlias = np.ndarray[Any, Any]
 
+MARGIN_S: Final = 10
+"""Spans this close to a request can belong to it, despite clock skew or a late start."""
+
+MAX_REQUEST_S: Final = 300
+"""A longer request has no own time, and its calls count as requests themselves."""
+
 MAX_DEPTH: Final = 64
 """The levels of spans that a search up or down a trace follows."""
 
@@ -140,6 +146,15 @@ class Spans(NamedTuple):
         sent = np.where(is_shared, rows["parent"], rows["key"])
         return span_keys(rows["trace_high"], rows["trace_low"], sent)
 
+    def locate(self, keys: Array, is_server: Array) -> Array:
+        """Return the row of the span with each of the `span_keys`, or -1.
+
+        A server span may have the id of its client span, so `is_server` says which one is meant.
+        """
+        own = self.rows["key"]
+        shared = np.where(is_server, find(own, keys ^ _SERVER_SALT), -1)
+        return np.where(shared < 0, find(own, keys), shared)
+
     def start_in(self, starts_ns: range) -> Array:
         """Return a mask of the spans that start in a range."""
         first_s, end_s = seconds_of(
@@ -148,8 +163,8 @@ class Spans(NamedTuple):
         starts_s = self.rows["start_s"]
         return np.asarray((starts_s >= first_s) & (starts_s < end_s))
 
-    def detached(self, margin_s: float, max_time_s: float) -> Self:
-        """Turn spans into roots if their parent is very long, or more than `margin_s` away in time.
+    def detached(self) -> Self:
+        """Turn spans into roots if their parent is very long, or more than `MARGIN_S` away in time.
 
         The tree then does not depend on which time range was read, as long as it includes that
         margin.
@@ -157,11 +172,11 @@ class Spans(NamedTuple):
         starts_s, times_s = self.rows["start_s"], self.rows["time_s"]
         delays_s = starts_s - starts_s[self.parents]
         is_consumer = np.array([s.kind == Kind.CONSUMER for s in self.shapes], bool)
-        is_distant = (delays_s < -margin_s) | (
-            delays_s > times_s[self.parents] + margin_s
+        is_distant = (delays_s < -MARGIN_S) | (
+            delays_s > times_s[self.parents] + MARGIN_S
         )
         is_cut = is_distant & ~is_consumer[self.rows["shape"]]
-        is_cut |= times_s[self.parents] > max_time_s
+        is_cut |= times_s[self.parents] > MAX_REQUEST_S
         index = np.arange(len(is_cut))
         return self._replace(parents=np.where(is_cut, index, self.parents))
 

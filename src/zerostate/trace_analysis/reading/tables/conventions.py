@@ -173,8 +173,9 @@ MCP_NOT_FOUND: Final = "-32002"
 """The code for an unknown resource. Other users of JSON-RPC give it other meanings."""
 
 PROBE_WORDS: Final = (
-    r"(?i)[/. ]_?(?:health(?:z|y|[-_]?check)?|read(?:y|yz|iness)|live(?:z|ness)?|alive"
+    r"(?i)(?:[/. ]_?(?:health(?:z|y|[-_]?check)?|read(?:y|yz|iness)|live(?:z|ness)?|alive"
     r"|ping|metrics)"
+    r"|(?:^|^[A-Z]+ )/up\b|^GET up\b)"  # Rails and Laravel, only as the first segment
 )
 PROBE_NAMES: Final = f"{PROBE_WORDS}(?:/|$)"
 """Matches the operations that an orchestrator or a monitor calls, and no user."""
@@ -217,6 +218,7 @@ GRPC_STATUSES: Final = (
 # Messaging.
 QUEUE: Final = ("messaging.destination.name", "messaging.destination")
 MESSAGING_OPERATION: Final = ("messaging.operation.type", "messaging.operation")
+PROCESSING: Final = "process"
 PARTITION: Final = (
     "messaging.destination.partition.id",
     "messaging.kafka.destination.partition",

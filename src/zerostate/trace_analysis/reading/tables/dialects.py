@@ -36,11 +36,13 @@ class Dialect(NamedTuple):
         marks: The pattern of each attribute that identifies the dialect, besides `METHOD_KEY`.
         spellings: The keys that stand for each standard key.
         serves: Whether an internal span is a request even if it has a parent.
+        is_always_ok: Whether its senders may give the status Ok to every span without an error.
     """
 
     marks: Mapping[str, str]
     spellings: Mapping[str, tuple[str, ...]]
     serves: bool = False
+    is_always_ok: bool = False
 
 
 STATUS_SPELLINGS: Final = ("status", "status_code", f"{EVENT_PREFIX}status")
@@ -61,6 +63,7 @@ DIALECTS: Final = (
     Dialect(
         {"outcome": "[A-Z_]+"},
         {**_PLAIN, ROUTE[0]: ("uri",), URL_PATH[0]: (), ERROR_TYPE: ("exception",)},
+        is_always_ok=True,
     ),
     # Rust's tower-http, with its default span and with the one of axum's examples.
     Dialect({"uri": "/.*", "version": "HTTP/.*"}, _PLAIN, serves=True),
@@ -82,6 +85,15 @@ RESPONSE_RECORDERS: Final = {
     "target": "otel::tracing",
 }
 """A server span with one of these values has the status of its response, if that was sent."""
+
+SUCCESS_MARKS: Final = {"celery.state": "SUCCESS"}
+"""A consumer span with one of these values has handled any exception that it records."""
+
+ALWAYS_OK_SCOPES: Final = r"(?:org\.springframework|io\.micrometer).*"
+"""Some versions of Micrometer Tracing give the status Ok to every span without an error."""
+
+ERROR_CODE_SYSTEMS: Final = ("connect_rpc", "connectrpc", "jsonrpc")
+"""The RPC systems whose spans have a code only after an error."""
 
 DIALECT_KEYS: Final = tuple(
     dict.fromkeys(

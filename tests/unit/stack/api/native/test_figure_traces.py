@@ -77,12 +77,12 @@ def test_health_checks_are_separated_only_on_request(client, route):
     assert not any("traces" in each for each in separated["points"])
 
 
-def test_many_health_checks_are_selected_by_a_pattern(client):
+def test_many_health_checks_are_selected_exactly(client):
     body = _get(client, "durations", service="probed", separateHealthChecks="true")
 
     assert body["calls"] == 0
     assert _counts(client, body["healthChecks"]) == (40, 0)
-    assert "all" in body["healthChecks"]["traces"]["inexact"]
+    assert "inexact" not in body["healthChecks"]["traces"]
 
 
 def test_endpoints_mark_health_checks(client):
@@ -102,14 +102,50 @@ def test_names_are_quoted(client, route):
     assert row.get("foldedName", row["operation"]) == f"{_ODD}/?"
 
 
-def test_inexact_queries_are_marked(client):
+def test_operation_inside_a_request_is_found_apart_from_its_route(client):
     route, mutation = _get(client, "endpoints", service="api")["operations"]
     service = _get(client, "durations", service="api")
 
-    assert list(route["traces"]["inexact"]) == ["all"]
-    assert "inexact" not in mutation["traces"]
-    assert list(service["traces"]["inexact"]) == ["failed"]
+    assert _counts(client, route) == (1, 0)
+    assert _counts(client, mutation) == (1, 1)
     assert _counts(client, service) == (2, 1)
+    assert not any("inexact" in each["traces"] for each in (route, mutation, service))
+
+
+def test_query_of_a_figure_names_the_work_and_its_outcome(client):
+    traces = _get(client, "durations", service="api")["traces"]
+
+    assert traces["failed"] == (
+        '{ resource.service.name = "api" && work:kind = request'
+        " && work:outcome = failed }"
+    )
+
+
+def test_failures_without_an_error_status_can_be_compared(client):
+    service = _get(client, "durations", service="api")
+
+    body = _get(
+        client,
+        "compare",
+        q=f"{{ {service['condition']} }}",
+        selection=f"{{ {service['failedCondition']} }}",
+    )
+
+    assert (body["selection"]["spans"], body["baseline"]["spans"]) == (1, 1)
+
+
+def test_released_conditions_select_requests_and_their_outcomes(client):
+    parts = client.get("/api/zs/request-conditions").json()
+
+    def services(query):
+        params = _RANGE | {"q": query, "limit": 200}
+        found = client.get("/tempo/api/search", params=params).json()["traces"]
+        return [each["rootServiceName"] for each in found]
+
+    served = f"{{ {parts['served']} }}"
+    assert len(services(served)) == 105
+    assert services(f"{{ {parts['rejected']} }}") == ["web"]
+    assert services(f"{parts['innerFailures']} << {served}") == ["api"]
 
 
 def test_versions_count_outcomes(client):

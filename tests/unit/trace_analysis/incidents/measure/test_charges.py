@@ -7,7 +7,7 @@ import pytest
 from kit.stack.recording import JOBS, MYSQL, Recording, http
 from kit.stack.traffic import stored_spans
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.stack.store.model.span_records import columns_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
 

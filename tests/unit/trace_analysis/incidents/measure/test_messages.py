@@ -7,7 +7,7 @@ from kit.stack.incidents import brief, briefs, causes, incidents_of
 from kit.stack.recording import JOBS, Recording
 from kit.stack.traffic import START_S, stored_spans
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.stack.store.model.span_records import columns_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
 from zerostate.trace_analysis.incidents.measure.messages import with_queue_cells

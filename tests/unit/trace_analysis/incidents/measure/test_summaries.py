@@ -8,7 +8,7 @@ import pytest
 
 from kit.stack.recording import Recording
 from kit.stack.traffic import START_S, stored_spans
-from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.stack.store.model.span_records import columns_of
 from zerostate.trace_analysis.incidents.detector.batch import StepBatch
 from zerostate.trace_analysis.incidents.detector.progress import acceptance_s, follow
 from zerostate.trace_analysis.incidents.detector.records import (

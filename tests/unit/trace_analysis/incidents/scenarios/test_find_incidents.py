@@ -10,7 +10,7 @@ from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from kit.stack.traffic import DATABASE, during, edited, stored_spans, traffic
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.stack.store.model.span_records import columns_of
 from zerostate.trace_analysis.incidents.attribution import attribute
 
 

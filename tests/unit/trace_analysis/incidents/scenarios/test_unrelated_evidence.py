@@ -17,7 +17,7 @@ from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.running.table import SpanReport
-from zerostate.stack.store.capabilities.span_samples import columns_of
+from zerostate.stack.store.model.span_records import columns_of
 from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.forest import charges_of

@@ -181,6 +181,7 @@ class PendingTraces:
             self._span_count[rows],
             self._size_bytes[rows],
             self._matches[rows],
+            np.zeros(len(rows), bool),
         )
 
     def spool_locations(self, rows: Numbers) -> SpoolLocations:

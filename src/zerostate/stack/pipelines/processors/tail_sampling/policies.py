@@ -42,6 +42,7 @@ class TraceAggregates:
         span_count: Number of spans.
         size_bytes: Size in OTLP protobuf.
         matches: One column per entry of `PolicyEvaluator.predicates`: whether any span matches it.
+        has_failed_work: Known only if `PolicyEvaluator.reads_work`.
     """
 
     ids: Numbers
@@ -50,6 +51,7 @@ class TraceAggregates:
     span_count: Numbers
     size_bytes: Numbers
     matches: Numbers
+    has_failed_work: Numbers
 
     def __len__(self) -> int:
         return len(self.ids)
@@ -62,6 +64,7 @@ class TraceAggregates:
             self.span_count[rows],
             self.size_bytes[rows],
             self.matches[rows],
+            self.has_failed_work[rows],
         )
 
 
@@ -80,6 +83,7 @@ class PolicyEvaluator:
 
     Attributes:
         predicates: The predicates to evaluate on each span.
+        reads_work: Whether a policy depends on the outcomes of requests and jobs.
     """
 
     def __init__(
@@ -87,6 +91,7 @@ class PolicyEvaluator:
     ) -> None:
         """Compile `policies`. With `stops_at_first`, evaluation ends at the first match."""
         self.predicates: Final[list[SpanPredicate]] = []
+        self.reads_work = False
         self._stops_at_first = stops_at_first
         self._drops: list[_Rule] = []
         self._samples: list[tuple[_Rule, bool]] = []
@@ -180,6 +185,9 @@ class PolicyEvaluator:
             settings = getattr(policy, policy.type, None)
             expected = not getattr(settings, "invert_match", False)
             return lambda traces, _: traces.matches[:, column] == expected
+        if policy.type == "failed_work":
+            self.reads_work = True
+            return lambda traces, _: traces.has_failed_work
         return _trace_rule(policy)
 
 

@@ -13,6 +13,9 @@ import numpy as np
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import OtlpDecodeError, StoreError
 from zerostate.stack.pipelines.consumer import Consumer, SpanAccounting
+from zerostate.stack.pipelines.processors.tail_sampling.failed_work import (
+    traces_with_failed_work,
+)
 from zerostate.stack.pipelines.processors.tail_sampling.pending_traces import (
     SpoolLocations,
     ids_as_bytes,
@@ -130,8 +133,13 @@ class TailSampling:
             if self._unfinished is None:
                 tasks = await self._writes.run(self._sampler.with_evidence)
                 failing = await asyncio.to_thread(self._failing, tasks) if tasks else ()
+                has_failed_work = None
+                if (
+                    due := await self._writes.run(self._sampler.to_examine)
+                ) is not None:
+                    has_failed_work = await asyncio.to_thread(self._examine, due)
                 self._unfinished = await self._writes.run(
-                    partial(self._sampler.decide, failing)
+                    partial(self._sampler.decide, failing, has_failed_work)
                 )
             if self._unfinished is not None:
                 await self._record_dropped(self._unfinished)
@@ -212,6 +220,11 @@ class TailSampling:
         """Return the ids of the task traces that fail verification."""
         requests = b"".join(spans.encode() for spans, _ in self._spans(tasks))
         return frozenset(failing_traces(requests))
+
+    def _examine(self, traces: SpoolLocations) -> dict[bytes, bool]:
+        """Return whether each trace has failed work."""
+        failed = traces_with_failed_work(spans for spans, _ in self._spans(traces))
+        return {key: key in failed for key in ids_as_bytes(traces.traces)}
 
     def _record(self, body: bytes, accepted: Accepted) -> None:
         if not accepted.span_count:

@@ -1,7 +1,7 @@
 """Tail sampling state: pending traces, decisions and recovery from the spool."""
 
 from collections import defaultdict, deque
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
@@ -26,7 +26,10 @@ from zerostate.stack.pipelines.processors.tail_sampling.pending_traces import (
     SpoolLocations,
     ids_as_bytes,
 )
-from zerostate.stack.pipelines.processors.tail_sampling.policies import PolicyEvaluator
+from zerostate.stack.pipelines.processors.tail_sampling.policies import (
+    PolicyEvaluator,
+    TraceAggregates,
+)
 from zerostate.stack.pipelines.processors.tail_sampling.settings import (
     TailSamplingSettings,
 )
@@ -177,20 +180,30 @@ class Sampler:
             rows[self._pending.traces(rows).matches[:, -1]]
         )
 
-    def decide(self, failing: Collection[bytes]) -> DecisionResult | None:
+    def to_examine(self) -> SpoolLocations | None:
+        """Return the locations of the due traces, if a policy needs their spans."""
+        if not self._policies.reads_work:
+            return None
+        return self._pending.spool_locations(self._due(self._clock.monotonic_ns()))
+
+    def decide(
+        self,
+        failing: Collection[bytes],
+        has_failed_work: Mapping[bytes, bool] | None = None,
+    ) -> DecisionResult | None:
         """Decide the traces that are due, or return None if there are none.
 
         Args:
             failing: Ids of traces to keep regardless of the policies.
+            has_failed_work: The result for each trace of `to_examine`. Others are decided later.
 
         Raises:
             StoreUnavailableError: The decision cannot be persisted. No trace was decided.
         """
         now_ns = self._clock.monotonic_ns()
-        rows = self._due(now_ns)
+        rows, traces = self._decidable(now_ns, has_failed_work)
         if not len(rows):
             return None
-        traces = self._pending.traces(rows)
         ids = ids_as_bytes(traces.ids)
         is_kept = self._pending.is_kept[rows]
         late = {ids[index]: index for index in is_kept.nonzero()[0].tolist()}
@@ -236,6 +249,18 @@ class Sampler:
             self._last_request + 1 if first is None else first,
             self._decisions[0][0],
         )
+
+    def _decidable(
+        self, now_ns: int, has_failed_work: Mapping[bytes, bool] | None
+    ) -> tuple[Numbers, TraceAggregates]:
+        rows = self._due(now_ns)
+        traces = self._pending.traces(rows)
+        if has_failed_work is None:
+            return rows, traces
+        results = list(map(has_failed_work.get, ids_as_bytes(traces.ids)))
+        traces.has_failed_work[:] = list(map(bool, results))
+        examined = np.flatnonzero([each is not None for each in results])
+        return rows[examined], traces[examined]
 
     def _due(self, now_ns: int) -> Numbers:
         """Return the rows that are due, postponing traces that link to pending ones."""

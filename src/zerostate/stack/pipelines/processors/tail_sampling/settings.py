@@ -22,6 +22,7 @@ SimpleType = Literal[
     "always_sample",
     "boolean_attribute",
     "bytes_limiting",
+    "failed_work",
     "latency",
     "numeric_attribute",
     "ottl_condition",

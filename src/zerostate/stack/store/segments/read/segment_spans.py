@@ -1,16 +1,20 @@
 """A lazily evaluated selection of the spans in some segments."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, Final, Protocol, Self
 
+import numpy as np
 import pyarrow as pa
-from sqlglot import exp
+from sqlglot import exp, select
 
+from zerostate.stack.store.context.cancellation import check_deadline
+from zerostate.stack.store.model.records import END_OF_TIME_NS, TraceQuery
 from zerostate.stack.store.queries.attribute_rows import KeyCounts
 from zerostate.stack.store.queries.backend import (
     NO_COLUMNS,
+    SPANS,
     Columns,
     empty_spans_table,
     referenced_columns,
@@ -18,19 +22,33 @@ from zerostate.stack.store.queries.backend import (
 )
 from zerostate.stack.store.queries.expressions import compile_column
 from zerostate.stack.store.segments.engine import Engine
-from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
+from zerostate.stack.store.segments.read.conditions import Conditions
 from zerostate.stack.store.segments.read.fields import SegmentFields
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
+from zerostate.stack.store.segments.read.segment_cache import (
+    SegmentCache,
+    matching_indices,
+    segment_columns,
+)
 from zerostate.stack.store.segments.read.span_attributes import (
     ATTRIBUTE_TABLE,
     count_keys,
     member_columns,
     unpivoted,
 )
+from zerostate.stack.store.segments.read.span_conversion import read_columns, spans_in
+from zerostate.stack.store.segments.read.span_lookup import trace_id_in
 from zerostate.stack.traceql.syntax import Attribute, Scope
+from zerostate.trace_analysis.reading.columns.spans import Spans
 
 _FEW_ATTRIBUTES: Final = 20
 """Maximum number of attributes to query individually, without a prefilter."""
+
+_MAX_PREFETCHED_TRACES: Final = 100
+"""A search goes on to load most of so few traces, so their files are decoded only once."""
+
+_TRACE_IDS: Final = select("trace_id").distinct().from_(SPANS)
 
 
 class Stored(Protocol):
@@ -46,9 +64,14 @@ class Stored(Protocol):
     def segments(self) -> tuple[Segment, ...]: ...
 
     @property
+    def segment_cache(self) -> SegmentCache: ...
+
+    @property
     def deadline_s(self) -> float: ...
 
     def sharing_traces(self, segments: Collection[Segment]) -> tuple[Segment, ...]: ...
+
+    def prefetch(self, trace_ids: Sequence[bytes]) -> None: ...
 
 
 @dataclass(frozen=True)
@@ -56,6 +79,7 @@ class SegmentSpans:
     stored: Stored
     segments: tuple[Segment, ...]
     make_condition: Callable[[], exp.Expr | None]
+    max_start_ns: int = END_OF_TIME_NS
 
     @cached_property
     def condition(self) -> exp.Expr | None:
@@ -63,7 +87,8 @@ class SegmentSpans:
 
     @property
     def last_start_ns(self) -> int:
-        return max(segment.last_start_ns for segment in self.segments)
+        ends_ns = (segment.last_start_ns for segment in self.segments)
+        return min(max(ends_ns, default=0), self.max_start_ns)
 
     def rows(
         self, query: exp.Query, columns: Columns = NO_COLUMNS
@@ -148,6 +173,45 @@ class SegmentSpans:
             self.segments, self.condition, query, self.stored.deadline_s, compile_column
         ).cast(schema)
 
+    def narrowed(
+        self, first_ns: int, last_ns: int, trace_ids: Collection[bytes] = ()
+    ) -> Self:
+        in_range = Conditions(
+            TraceQuery(start_min_ns=first_ns, start_max_ns=last_ns), None
+        )
+        segments = tuple(filter(in_range.may_match, self.segments))
+        terms = [in_range.over(segments, self.stored.engine.files)]
+        if trace_ids:
+            segments = _with_traces(segments, trace_ids)
+            terms.append(trace_id_in(list(trace_ids)))
+        return replace(
+            self,
+            segments=segments,
+            make_condition=lambda: exp.and_(*terms, self.condition or exp.true()),
+            max_start_ns=last_ns,
+        )
+
+    def analysed_traces(self) -> Spans:
+        ids = [trace_id for (trace_id,) in self.rows(_TRACE_IDS)]
+        if not ids:
+            return Spans.of(())
+        if len(ids) <= _MAX_PREFETCHED_TRACES:
+            self.stored.prefetch(ids)
+        near = (*self.segments, *self.stored.sharing_traces(self.segments))
+        segments = _with_traces(near, ids)
+        return spans_in((self._rows_of(ids, each) for each in segments), segments)
+
+    def _rows_of(self, trace_ids: Sequence[bytes], segment: Segment) -> pa.Table:
+        check_deadline(self.stored.deadline_s)
+        names = read_columns(segment)
+        prefetched = self.stored.segment_cache.trace_rows
+        if (rows := prefetched.get(segment, trace_fingerprints(trace_ids))) is not None:
+            present = set(rows.schema.names)
+            table = rows.select([name for name in names if name in present])
+        else:
+            table = segment_columns(segment, self.stored.engine.files, names)
+        return table.take(matching_indices(table, trace_ids, None))
+
     def complete_traces(self, columns: Columns) -> pa.Table:
         if not self.segments:
             return empty_spans_table(columns)
@@ -167,3 +231,10 @@ class SegmentSpans:
         return {
             name: compile_column(column, fields) for name, column in columns.items()
         }
+
+
+def _with_traces(
+    segments: Iterable[Segment], trace_ids: Iterable[bytes]
+) -> tuple[Segment, ...]:
+    traces = np.unique(trace_fingerprints(trace_ids))
+    return tuple(each for each in segments if each.may_share_traces(traces))

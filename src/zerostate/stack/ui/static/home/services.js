@@ -7,7 +7,6 @@
 import { sparkline } from "../base/chart.js";
 import { h, untrustedText } from "../base/dom.js";
 import { plural, rate } from "../base/format.js";
-import { tracesWith } from "../base/queries.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
 import { clockTime } from "../incidents/model.js";
 import {
@@ -21,6 +20,7 @@ import {
 } from "../services/format.js";
 import { metricsOf } from "../services/graph.js";
 import { healthCheckFigures, inexactNote, traceLink } from "../services/figure_links.js";
+import { atLeast } from "../services/span_filters.js";
 import { backgroundMark } from "../services/tables.js";
 import { fillGaps } from "../services/steps.js";
 import { serviceUrl } from "../services/urls.js";
@@ -152,9 +152,8 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
     ),
     metricCell(
       metrics?.calls
-        ? link(
-            tracesWith(range, linked.condition, `duration >= ${Math.floor(metrics.p95 * 990)}ns`),
-            formatMicros(metrics.p95),
+        ? traceLink(formatMicros(metrics.p95), metricsOf(linked), "all", (query) =>
+            urlOf(atLeast(query, metrics.p95)),
           )
         : h("span", {}, "–"),
       p95s,

@@ -13,6 +13,7 @@ import { concurrentClues, gapClues } from "./clues.js";
 import { exampleLinks } from "./examples.js";
 import { rangeAround, severityOf } from "./model.js";
 import { evidenceLine } from "./reasons.js";
+import { impactLink } from "./requests.js";
 
 /** More lines would push the next steps off the first screen. */
 const MAX_UNFOLDED = 2;
@@ -33,12 +34,13 @@ export function briefCard(incident, examples, changes, overlaps) {
   // The first link is the prominent one.
   const links =
     incident.symptom === "logging_errors" ? [...views, ...traces] : [...traces, ...views];
+  const impact = who.length ? impactLink(incident) : null;
   const steps = [...lines([{ text: advice }]), h("p", { class: "next-steps" }, ...links)];
   return h(
     "section",
     { class: "card brief", "aria-label": "Brief" },
     row("What happened", lines(what)),
-    row("Impact", lines(who)),
+    row("Impact", [...lines(who), ...(impact ? [impact] : [])]),
     row("Where", [pathList(incident), ...lines(where), ...clues(gapClues(incident, span))]),
     row("Why", lines(why), "brief-why"),
     row("Meanwhile", [

@@ -26,6 +26,9 @@ const during = (incident) => rangeAround(incident, 1000);
 /** The other rows of each part are shown on request, so that the example traces stay within reach. */
 const MAX_UNFOLDED = 4;
 
+/** With a longer query, the link would exceed the usual limit of a proxy for a URL. */
+const MAX_QUERY_CHARS = 6000;
+
 /** What each part of the table counts, in the order of the parts. */
 const PARTS = {
   "User requests": "each counted once; unaffected operations are omitted",
@@ -35,25 +38,49 @@ const PARTS = {
 
 /**
  * @param {AffectedOperation} row
+ * @param {string} traceql
+ */
+function affectedUrl({ entry, affected, traces }, traceql) {
+  return buildUrl("/search", {
+    traceql,
+    // The trace of a failed attempt may also have one that succeeded.
+    show: entry ? "spans" : undefined,
+    limit: 2 * affected,
+    ...(traces &&
+      rangeParams({
+        startMs: traces.startUnixSeconds * 1000,
+        endMs: traces.endUnixSeconds * 1000,
+        lookback: "",
+      })),
+  });
+}
+
+/**
+ * Render a link to the user requests that an incident affected, if one search can find them.
+ *
+ * @param {Incident} incident
+ */
+export function impactLink({ operations, omittedOperations, spansExpired }) {
+  const rows = operations.filter((row) => countedAs(row) === "User requests" && row.affected);
+  const queries = rows.flatMap(({ traces }) => traces?.all ?? []);
+  const query = queries.length > 1 ? `(${queries.join(") || (")})` : queries[0];
+  if (spansExpired || !query || query.length > MAX_QUERY_CHARS) return null;
+  const affected = rows.reduce((sum, row) => sum + row.affected, 0);
+  const isPart = omittedOperations || rows.some(({ traces }) => traces?.inexact?.all);
+  const href = affectedUrl({ ...rows[0], affected }, query);
+  const text = isPart ? "View some of the affected requests" : "View the affected requests";
+  return h("p", {}, h("a", { href, "data-nav": true }, text));
+}
+
+/**
+ * @param {AffectedOperation} row
  * @param {boolean} isEstimate
  */
 function operationRow(row, isEstimate) {
-  const { service, operation, entry, affected, failed, requests, traces } = row;
+  const { service, operation, affected, failed, requests } = row;
   const count = (/** @type {number} */ value) =>
     `${isEstimate && value ? "≈ " : ""}${number(value)}`;
-  const urlOf = (/** @type {string} */ traceql) =>
-    buildUrl("/search", {
-      traceql,
-      // The trace of a failed attempt may also have one that succeeded.
-      show: entry ? "spans" : undefined,
-      limit: 2 * affected,
-      ...(traces &&
-        rangeParams({
-          startMs: traces.startUnixSeconds * 1000,
-          endMs: traces.endUnixSeconds * 1000,
-          lookback: "",
-        })),
-    });
+  const urlOf = (/** @type {string} */ traceql) => affectedUrl(row, traceql);
   return h(
     "tr",
     {},

@@ -11,10 +11,13 @@ import { scanWindow } from "../services/comparisons.js";
 import { differences } from "../services/differences.js";
 import { spansWith } from "../services/span_filters.js";
 import { COMPARISON_COST, maxScanWindow, truncationHint } from "../services/root_cause.js";
-import { SERVICE, readConditions, writeCondition } from "./conditions.js";
+import { GROUP, SERVICE, readConditions, writeCondition } from "./conditions.js";
 
 /** Fields that define the baseline, so that failed payments are compared with other payments. */
-const SCOPE_FIELDS = [SERVICE, "name", "kind"];
+const SCOPE_FIELDS = [SERVICE, "name", "kind", "work:kind", "work:name"];
+
+/** The alternatives for an environment, a qualified service or the kinds of work in a figure's link. */
+const SCOPE_GROUP = /^\((resource\.(deployment\.environment|service\.name)|work:kind)\b/;
 
 /** Fields that depend on other spans and so cannot select individual spans. */
 const TRACE_LEVEL_FIELDS = /^(trace|root|childCount|nestedSet)/;
@@ -26,11 +29,13 @@ const TRACE_LEVEL_FIELDS = /^(trace|root|childCount|nestedSet)/;
  */
 export function splitComparison(query) {
   const conditions = readConditions(query) ?? [];
-  const isScope = (/** @type {Condition} */ { field, operator }) =>
-    SCOPE_FIELDS.includes(field) && operator === "=";
+  const isScope = (/** @type {Condition} */ { field, operator, value }) =>
+    (SCOPE_FIELDS.includes(field) && operator === "=") ||
+    (operator === GROUP && SCOPE_GROUP.test(value));
   const selection = conditions.filter((condition) => !isScope(condition));
-  if (!selection.length || selection.some(({ field }) => TRACE_LEVEL_FIELDS.test(field)))
-    return null;
+  const isUnfit = (/** @type {Condition} */ { field, operator }) =>
+    operator === GROUP || TRACE_LEVEL_FIELDS.test(field);
+  if (!selection.length || selection.some(isUnfit)) return null;
   return {
     among: conditions.filter(isScope).map(writeCondition),
     selection: selection.map(writeCondition),

@@ -8,26 +8,32 @@ import { attributeField, significantTokens, tokens, unquoted } from "./tokens.js
 /**
  * @typedef {object} Condition
  * @property {string} field TraceQL field: "span.http.route", "duration".
- * @property {string} operator One of `OPERATORS`, or `CONTAINS` without a field.
+ * @property {string} operator One of `OPERATORS`, or `CONTAINS` or `GROUP` without a field.
  * @property {string} value TraceQL literal: "\"GET /\"", "5ms".
  */
 
 export const SERVICE = "resource.service.name";
 export const OPERATORS = ["=", "!=", "<", "<=", ">", ">=", "=~", "!~"];
 export const CONTAINS = "contains";
+/** The operator of a condition in parentheses, whose text is its value. */
+export const GROUP = "()";
 
 /** Distinguishes a query from plain words; explained in `cli/trace/search.py`. */
 const TRACEQL = /^\s*([{(]|\/[/*])|\(\s*\{|\b(count|avg|min|max|sum)\s*\((?!\*)|\s[=!<>][=~]?\s/;
+
+const OUTCOMES = ["failed", "rejected", "succeeded"];
 
 /** Allowed values of the enum fields. */
 /** @type {Record<string, string[]>} */
 export const ENUM_VALUES = {
   status: ["error", "ok", "unset"],
   kind: ["server", "client", "producer", "consumer", "internal", "unspecified"],
+  "work:kind": ["request", "healthCheck", "job", "background"],
+  "work:outcome": OUTCOMES,
+  "span:outcome": OUTCOMES,
 };
 const CONSTANTS = [
-  ...ENUM_VALUES.status,
-  ...ENUM_VALUES.kind,
+  ...Object.values(ENUM_VALUES).flat(),
   "nil",
   "true",
   "false",
@@ -44,6 +50,10 @@ export const INTRINSICS = [
   ["status", "error, ok or unset"],
   ["duration", "span duration, e.g. 100ms"],
   ["kind", "server, client, producer, consumer or internal"],
+  ["work:outcome", "of a request or job: failed, rejected or succeeded"],
+  ["work:name", "operation of a request or job"],
+  ["work:kind", "request, healthCheck, job or background"],
+  ["span:outcome", "failed, rejected or succeeded, also without an error status"],
   ["rootServiceName", "service of the root span"],
   ["rootName", "root span name"],
   ["traceDuration", "end-to-end trace duration"],
@@ -64,7 +74,7 @@ export const INTRINSICS = [
 
 /** String fields, whose values are quoted even if they look like another type. */
 const STRING_FIELD =
-  /^(resource\.service\.name|(\w+:)?(name|version|statusMessage|root\w+)|\w+:(id|\w+ID))$/;
+  /^(resource\.service\.name|(\w+:)?(name|version|statusMessage|root\w+)|work:kind|\w+:outcome|\w+:(id|\w+ID))$/;
 
 /** @param {string} text */
 export const isDuration = (text) => DURATION.test(text);
@@ -83,7 +93,7 @@ export function readConditions(query) {
   const conditions = [];
   while (rest.length) {
     if (conditions.length && rest.shift()?.text !== "&&") return null;
-    const condition = parseCondition(rest);
+    const condition = rest[0]?.text === "(" ? parseGroup(rest, query) : parseCondition(rest);
     if (!condition) return null;
     conditions.push(condition);
   }
@@ -113,6 +123,22 @@ function parseCondition(rest) {
   const isOther =
     value.kind === "string" ? unquoted(value.text) !== null : CONSTANTS.includes(value.text);
   return isSize || (isOther && !sign) ? { field: name, operator, value: sign + value.text } : null;
+}
+
+/**
+ * @param {Token[]} rest Remaining tokens, from an opening parenthesis; consumed in place.
+ * @param {string} query
+ * @returns {Condition | null}
+ */
+function parseGroup(rest, query) {
+  let depth = 0;
+  const last = rest.findIndex(({ text }) => {
+    depth += Number(text === "(") - Number(text === ")");
+    return depth === 0;
+  });
+  const group = rest.splice(0, last + 1);
+  if (group.length < 3 || group.some(({ text }) => /^[{}]$/.test(text))) return null;
+  return { field: "", operator: GROUP, value: query.slice(group[0].start, group[last].start + 1) };
 }
 
 /**
@@ -150,6 +176,7 @@ export function wordsToTraceql(text) {
 
 /** @param {Condition} condition */
 export function writeCondition({ field, operator, value }) {
+  if (operator === GROUP) return value;
   return operator === CONTAINS ? `${CONTAINS}(${value})` : `${field} ${operator} ${value}`;
 }
 
@@ -170,11 +197,10 @@ export function writeConditions(conditions) {
 export function literalOf(field, operator, typed) {
   const text = typed.trim();
   if (/^"/.test(text) && unquoted(text) !== null) return text;
-  if (STRING_FIELD.test(field) || operator.endsWith("~")) return quoted(typed);
+  if (operator.endsWith("~")) return quoted(typed);
+  if (ENUM_VALUES[field.replace(LONG_NAME, "$1")]?.includes(text)) return text;
   const isLiteral = SIZE.test(text) || DURATION.test(text) || /^(true|false)$/.test(text);
-  return isLiteral || ENUM_VALUES[field.replace(LONG_NAME, "$1")]?.includes(text)
-    ? text
-    : quoted(typed);
+  return isLiteral && !STRING_FIELD.test(field) ? text : quoted(typed);
 }
 
 /**

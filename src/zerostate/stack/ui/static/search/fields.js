@@ -4,9 +4,10 @@
 /** @import { Completions } from "./completion.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { Condition } from "./conditions.js" */
+/** @import { Label } from "./labels.js" */
 /** @import { NameCache } from "./names.js" */
 /** @import { Suggestion } from "./suggest.js" */
-import { h } from "../base/dom.js";
+import { h, untrustedText } from "../base/dom.js";
 import { escapeName, truncate } from "../base/format.js";
 import { quoted } from "../base/queries.js";
 import { readableName } from "../base/readable_names.js";
@@ -23,6 +24,7 @@ import {
   wordConditions,
   writeConditions,
 } from "./conditions.js";
+import { labelsOf } from "./labels.js";
 import { NO_NAMES } from "./names.js";
 import { filterSuggestions } from "./suggest.js";
 import { unquoted } from "./tokens.js";
@@ -56,10 +58,12 @@ export function conditionFields(known, range, onChange) {
   const status = h("select");
   const [shortest, longest] = ["100ms", "2s"].map((placeholder) => textField({ placeholder }));
   const rows = h("div", { class: "condition-rows" });
+  const labelList = h("ul", { class: "condition-labels", "aria-label": "Selected filters" });
   const element = h(
     "fieldset",
     { class: "search-fields" },
     h("legend", { class: "visually-hidden" }, "Span filters"),
+    labelList,
     labelled("Words", words, "f-words"),
     labelled("Service", service, "f-service"),
     labelled("Operation", operation, "f-operation"),
@@ -77,10 +81,24 @@ export function conditionFields(known, range, onChange) {
   let names = [];
   void known.fields().then(({ items }) => (names = items));
 
+  /** @type {Label[]} */
+  let labels = [];
+  const showLabels = () =>
+    labelList.replaceChildren(
+      ...labels.map((label) =>
+        labelItem(label.text(service.value), () => {
+          labels = labels.filter((each) => each !== label);
+          changed();
+          service.focus();
+        }),
+      ),
+    );
+
   /** @returns {Condition[]} */
   const conditions = () => [
     ...wordConditions(words.value),
     ...equal(SERVICE, service.value),
+    ...labels.flatMap((label) => label.conditions),
     ...equal("name", operation.value),
     ...(status.value ? [{ field: "status", operator: "=", value: status.value }] : []),
     ...[shortest, longest].flatMap(({ value }, at) =>
@@ -99,6 +117,7 @@ export function conditionFields(known, range, onChange) {
   };
   const changed = () => {
     checkDurations(shortest, longest);
+    showLabels();
     // Always keep one empty row at the end.
     if (!rows.lastElementChild || readRow(rows.lastElementChild, names).length) addRow();
     onChange(conditions());
@@ -138,7 +157,8 @@ export function conditionFields(known, range, onChange) {
         .map(typedText)
         .map((word) => (/\s/.test(word) ? `"${word}"` : word))
         .join(" ");
-      const rest = all.filter(({ operator }) => operator !== CONTAINS);
+      const { labels: found, rest } = labelsOf(all.filter(({ operator }) => operator !== CONTAINS));
+      labels = found;
       /** @type {(field: string, signs: string[], accepts: (text: string) => boolean) => Condition | null} */
       const take = (field, operators, accepts) => {
         const at = rest.findIndex(
@@ -158,12 +178,27 @@ export function conditionFields(known, range, onChange) {
       checkDurations(shortest, longest);
       status.value = take("status", ["="], Boolean)?.value ?? "";
       choose(service, of);
+      showLabels();
       void listOperations(name);
       rows.replaceChildren();
       for (const item of rest) addRow(item);
       addRow();
     },
   };
+}
+
+/**
+ * @param {string} text
+ * @param {() => void} remove
+ */
+function labelItem(text, remove) {
+  const shown = truncate(text, MAX_OPTION_CHARS);
+  return h(
+    "li",
+    {},
+    h("span", { title: text }, untrustedText(shown)),
+    h("button", { type: "button", "aria-label": `Remove filter ${shown}`, onclick: remove }, "×"),
+  );
 }
 
 /**

@@ -12,7 +12,7 @@ import { rate } from "../base/format.js";
 import { bandsOf, deploymentMarks } from "../incidents/model.js";
 import { deploymentCommits } from "./deployments.js";
 import { RED_RATIO, formatMicros, formatRatio, rejectedRatio } from "./format.js";
-import { duration, spansWith, tracesUrl } from "./span_filters.js";
+import { atLeast, spansWith, tracesUrl } from "./span_filters.js";
 import { fillGaps } from "./steps.js";
 
 /**
@@ -23,6 +23,7 @@ import { fillGaps } from "./steps.js";
  */
 export function historyCharts(page, steps, history, events) {
   const { condition, failedCondition, traces } = history;
+  const all = traces?.all ?? spansWith(condition);
   const { timesS, at } = fillGaps(steps, history.points);
   /** @type {(value: (point: Point) => number, none?: number | null) => (number | null)[]} */
   const values = (value, none = null) => at.map((point) => (point ? value(point) : none));
@@ -46,7 +47,7 @@ export function historyCharts(page, steps, history, events) {
       series: [{ label: "all", values: values((point) => point.callsPerSecond, 0) }],
       format: rate,
       unit: rateUnit,
-      onSelect: open(() => spansWith(condition)),
+      onSelect: open(() => all),
     }),
     timeChart({
       title: "Error rate",
@@ -75,9 +76,7 @@ export function historyCharts(page, steps, history, events) {
       ],
       format: formatMicros,
       unit: microsUnit,
-      onSelect: open((point) =>
-        spansWith(condition, point && `duration >= ${duration(point.p95 * 0.99)}`),
-      ),
+      onSelect: open((point) => (point ? atLeast(all, point.p95) : all)),
     }),
   ];
   return h(

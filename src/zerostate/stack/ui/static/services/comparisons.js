@@ -35,18 +35,17 @@ const ERROR_RATIO_THRESHOLD = 0.01;
  * @param {History} history
  * @returns {Choice}
  */
-export function choiceOf(params, { errorRatio, hasUnmarkedErrors }) {
-  // A comparison selects spans by their own fields, so it would take unmarked errors for successes.
+export function choiceOf(params, { errorRatio }) {
   const requested = params.get("compare");
   if (
     requested === "slow" ||
-    (requested === "errors" && !hasUnmarkedErrors) ||
+    requested === "errors" ||
     requested === "day" ||
     requested === "versions"
   )
     return requested;
   if (readRegion(params)) return "region";
-  return errorRatio >= ERROR_RATIO_THRESHOLD && !hasUnmarkedErrors ? "errors" : "slow";
+  return errorRatio >= ERROR_RATIO_THRESHOLD ? "errors" : "slow";
 }
 
 /**

@@ -3,8 +3,8 @@
 
 /** @import { Figures, TraceQueries } from "../../responses.js" */
 import { h } from "../base/dom.js";
-import { failureClass, formatRate, formatRatio } from "./format.js";
-import { tracesUrl } from "./span_filters.js";
+import { failureClass, formatMicros, formatRate, formatRatio } from "./format.js";
+import { atLeast, tracesUrl } from "./span_filters.js";
 
 /** @typedef {"all" | "failed" | "rejected"} Outcome */
 /** @typedef {{startMs: number, endMs: number}} Interval */
@@ -45,6 +45,18 @@ export function traceLink(text, { traces }, outcome, urlOf, className = "") {
 export function figureLink(text, figures, outcome, range) {
   const className = `service-figure ${outcome === "failed" ? failureClass(figures) : ""}`;
   return traceLink(text, figures, outcome, (query) => tracesUrl(query, range), className.trim());
+}
+
+/**
+ * Render a percentile, as a link to the requests that took at least that long.
+ *
+ * @param {Figures} figures
+ * @param {"p50" | "p95" | "p99"} key
+ * @param {Interval} range
+ */
+export function percentileLink(figures, key, range) {
+  const urlOf = (/** @type {string} */ query) => tracesUrl(atLeast(query, figures[key]), range);
+  return traceLink(formatMicros(figures[key]), figures, "all", urlOf, "service-figure");
 }
 
 /**

@@ -87,7 +87,7 @@ export function comparison(page, { range, history, choose }) {
   const conditions = [history.condition ?? ""];
   const tabs = [
     ...(region ? [/** @type {[Choice, string]} */ (["region", "Selection vs. baseline"])] : []),
-    ...CHOICES.filter(([key]) => key !== "errors" || !history.hasUnmarkedErrors),
+    ...CHOICES,
   ].map(([key, title]) => {
     const href = withParams(url, { compare: key === "region" ? "" : key, version: "", with: "" });
     const onclick = (/** @type {Event} */ event) => {

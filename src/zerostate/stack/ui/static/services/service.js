@@ -36,7 +36,7 @@ import { heatMap } from "./heatmap.js";
 import { gapCard, gapNote, getGaps, ofKinds } from "./gaps.js";
 import { nodeId } from "./graph.js";
 import { readView, serviceUrl, viewParams, withParams } from "./urls.js";
-import { figureLink, healthCheckFigures, inexactNote } from "./figure_links.js";
+import { figureLink, healthCheckFigures, inexactNote, percentileLink } from "./figure_links.js";
 import { relatedOperations } from "./related.js";
 import { queriesCard } from "../statements/statements.js";
 import { stepsOf } from "./steps.js";
@@ -266,9 +266,9 @@ function summaryStats(scope, range, metrics) {
           figureLink(formatRatio(rejectedRatio(metrics)), metrics, "rejected", range),
         )
       : null,
-    stat("p50", formatMicros(metrics.p50)),
-    stat("p95", formatMicros(metrics.p95)),
-    stat("p99", formatMicros(metrics.p99)),
+    stat("p50", percentileLink(metrics, "p50", range)),
+    stat("p95", percentileLink(metrics, "p95", range)),
+    stat("p99", percentileLink(metrics, "p99", range)),
     metrics.slowest
       ? stat(
           "Max",

@@ -41,6 +41,19 @@ export function duration(us) {
 }
 
 /**
+ * Narrow the query of a figure to the spans that reach one of its percentiles.
+ *
+ * @param {string} query
+ * @param {number} percentileUs It is accurate to 1%.
+ */
+export function atLeast(query, percentileUs) {
+  const condition = `duration >= ${Math.floor(percentileUs * 0.99)}us`;
+  const [, own] = /^\{ (.*) \}$/s.exec(query) ?? [];
+  const isOneFilter = own && !/[{}]/.test(own.replace(/"(?:[^"\\]|\\.)*"/gs, ""));
+  return isOneFilter ? spansWith(own, condition) : `${query} | ${spansWith(condition)}`;
+}
+
+/**
  * Return the search URL for a query and an absolute time range.
  *
  * @param {string} traceql

@@ -11,7 +11,7 @@ import { rate } from "../base/format.js";
 import { BACKGROUND_HINT, formatMicros, formatRate, formatRatio, rejectedRatio } from "./format.js";
 import { ENDS, durationsOf, metricsOf } from "./graph.js";
 import { serviceUrl } from "./urls.js";
-import { figureLink, healthCheckFigures } from "./figure_links.js";
+import { figureLink, healthCheckFigures, percentileLink } from "./figure_links.js";
 import { fillGaps } from "./steps.js";
 import { sortedTable } from "./table.js";
 
@@ -54,7 +54,7 @@ export function metricColumns(rows, metrics, range) {
     title: key,
     isNumber: true,
     by: (row) => metrics(row)[key],
-    cell: (row) => (metrics(row).calls ? formatMicros(metrics(row)[key]) : "–"),
+    cell: (row) => (metrics(row).calls ? percentileLink(metrics(row), key, range) : "–"),
   });
   return [
     {

@@ -7,8 +7,8 @@
 import { getJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
 import { escapeName, number, truncate } from "../base/format.js";
-import { figureLink, inexactNote } from "./figure_links.js";
-import { formatMicros, formatRatio } from "./format.js";
+import { figureLink, inexactNote, percentileLink } from "./figure_links.js";
+import { formatRatio } from "./format.js";
 import { withParams } from "./urls.js";
 import { spansWith } from "./span_filters.js";
 
@@ -104,8 +104,8 @@ export function versionTable(pair, figures, range) {
       ? [
           figureLink(`${known.estimated ? "~" : ""}${number(known.calls)}`, known, "all", range),
           figureLink(formatRatio(known.errorRatio), known, "failed", range),
-          formatMicros(known.p50),
-          formatMicros(known.p95),
+          percentileLink(known, "p50", range),
+          percentileLink(known, "p95", range),
         ]
       : ["0", "–", "–", "–"];
     return h(

@@ -12,12 +12,12 @@ from kit.stack.spans import T0_NS, batch, of_service, span, span_id, trace_id
 from zerostate.stack.comparison.compare import ALL_SPANS, Comparer
 from zerostate.stack.comparison.failure_summary import summarise_failures
 from zerostate.stack.selection.span_set import SpanSet
-from zerostate.stack.selection.trace_sample import condition_of
 from zerostate.stack.store import DurableStore, StoreBounds
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.read import segment_cache, span_samples, trace_rows
+from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Filter
 from zerostate.units import NS_PER_S
 

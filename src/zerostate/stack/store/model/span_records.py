@@ -1,0 +1,43 @@
+"""The conversion of stored spans to the columns that analyses read."""
+
+from collections.abc import Iterable
+
+from zerostate.stack.otlp import StatusCode
+from zerostate.stack.store.model.records import SpanOrigin, StoredSpan
+from zerostate.stack.store.model.sampling_weight import weight_of
+from zerostate.stack.store.model.standard_spans import facts_of
+from zerostate.trace_analysis.reading.columns.spans import SpanRecord, Spans
+from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.shape import Shape
+
+
+def columns_of(rows: Iterable[StoredSpan]) -> Spans:
+    """Convert stored spans to columns."""
+    return Spans.of(records_of(rows))
+
+
+def records_of(rows: Iterable[StoredSpan]) -> list[SpanRecord]:
+    origins: dict[int, Origin] = {}
+
+    def record(row: StoredSpan) -> SpanRecord:
+        span, failed = row.span, row.span.status.code == StatusCode.ERROR
+        if id(row.origin) not in origins:
+            origins[id(row.origin)] = _origin(row.origin)
+        return SpanRecord(
+            span.trace_id,
+            span.span_id,
+            span.parent_span_id,
+            span.start_ns,
+            span.end_ns,
+            Shape.of_facts(facts_of(row)),
+            origins[id(row.origin)],
+            failed,
+            weight_of(span.trace_state),
+            [(link.trace_id, link.span_id) for link in span.links],
+        )
+
+    return list(map(record, list(rows)))
+
+
+def _origin(origin: SpanOrigin) -> Origin:
+    return Origin.of(origin.service_name, dict(origin.resource.attributes))

@@ -1,0 +1,61 @@
+"""TraceQL conditions for the stored spans from which work may have taken its name.
+
+They find at least those spans, so that the model of a request needs to read only their traces.
+"""
+
+import re
+from collections.abc import Iterable
+
+from zerostate.trace_analysis.reading.query_text import (
+    all_of,
+    any_of,
+    escaped,
+    field_of,
+    matches,
+    quoted,
+)
+from zerostate.trace_analysis.reading.roles import ID, ID_IN_NAME, MAX_NAME_CHARS
+from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables import dialects
+from zerostate.trace_analysis.reading.tables.role_keys import GRAPHQL_NAME, GRAPHQL_TYPE
+
+
+def may_name(operation: str) -> str:
+    """Return the condition for the spans whose name or attributes may give an operation's name."""
+    return any_of(filter(None, [recorded_as(operation), renamed_to(operation)]))
+
+
+def recorded_as(operation: str) -> str:
+    """Return the condition for the spans whose own name is an operation, with ids for ``?``."""
+    literals = re.split(r"[/ ]\?", operation)
+    is_truncated = len(operation) == MAX_NAME_CHARS
+    if len(literals) == 1 and not is_truncated:
+        return f"name = {quoted(operation)}"
+    pattern = rf"(?:{ID_IN_NAME}|[/ ]\?)".join(map(escaped, literals))
+    return matches("name", pattern + ".*" * is_truncated)
+
+
+def renamed_to(operation: str) -> str:
+    """Return the condition for the spans whose attributes may give an operation's name, if any can."""
+    first, _, rest = operation.partition(" ")
+    if not (rest and re.fullmatch("[A-Za-z_]+", first)):
+        return ""
+    literals = list(map(escaped, rest.split("/?")))
+    ending = ".*" * (len(operation) == MAX_NAME_CHARS)
+    if first.lower() in ("query", "mutation", "subscription"):
+        name = _any_matches(GRAPHQL_NAME, escaped(rest) + ending)
+        return all_of([_any_matches(GRAPHQL_TYPE, first), name])
+    route = f"({first} )?" + rf"/(?:{ID}|\?)".join(literals) + ending
+    segment = dialects.VARIABLE_SEGMENT.replace("[^/", "[^/?#")
+    path = f"(?:{segment}|/{ID})".join(literals) + ending
+    url = f"([a-z]+://[^/?#]*)?{path}([?#].*)?"
+    targets = [
+        _any_matches((*keys.ROUTE, *dialects.ROUTE_SPELLINGS), route),
+        _any_matches((*keys.URL_PATH, *dialects.PATH_SPELLINGS), url),
+    ]
+    method = _any_matches((*keys.HTTP_METHOD, dialects.METHOD_KEY), first)
+    return all_of([matches("name", dialects.GENERIC_NAMES), method, any_of(targets)])
+
+
+def _any_matches(names: Iterable[str], pattern: str) -> str:
+    return any_of(matches(field_of(key), pattern) for key in names)

@@ -1,0 +1,160 @@
+"""The inferred intrinsics of TraceQL find exactly what the views count, on every backend."""
+
+from collections import Counter
+from contextlib import closing
+from random import Random
+
+import pytest
+from starlette.applications import Starlette
+
+from kit.stack.incidents import Clock, analyses_of
+from kit.stack.mixed_senders import mixed_traces
+from kit.stack.recording import Recording, http
+from kit.stack.response_schemas import checked_client
+from kit.stack.spans import T0_NS, batch, of_service, span
+from zerostate.stack.api.routes import query_routes
+from zerostate.stack.otlp import SpanKind
+from zerostate.stack.store import MemoryStore, SeriesQuery, TraceQuery
+from zerostate.stack.store.queries import work_candidates
+from zerostate.stack.traceql import parse
+
+_END_NS = T0_NS + 300 * 10**9
+_RANGE = {"start": T0_NS, "end": _END_NS}
+_FIELDS = {"all": "calls", "failed": "errors", "rejected": "rejected"}
+
+
+@pytest.fixture(autouse=True)
+def _narrow_small_stores(monkeypatch):
+    monkeypatch.setattr(work_candidates, "FEW_SPANS", 0)
+
+
+async def _found(reader, text):
+    page = await reader.find_spans(TraceQuery(traceql=parse(text).root, limit=5_000))
+    assert not page.is_partial
+    return sorted((row.span.span_id, row.span.kind) for row in page.spans)
+
+
+async def _counted(reader, text):
+    query = SeriesQuery(
+        metrics=parse(text).root,
+        start_ns=T0_NS,
+        end_ns=_END_NS,
+        step_ns=_END_NS - T0_NS,
+    )
+    page = await reader.series(query)
+    assert not page.is_partial
+    return Counter(
+        {tuple(value for _, value in e.labels): e.values[0] for e in page.series}
+    )
+
+
+@pytest.mark.parametrize(
+    "number",
+    [
+        0,
+        *(
+            pytest.param(n, marks=[pytest.mark.slow, pytest.mark.rotated(n)])
+            for n in range(1, 9)
+        ),
+    ],
+)
+def test_intrinsics_find_what_the_views_count(with_store, seed, number):
+    random = Random(f"{seed}/{number}")
+    spans = mixed_traces(random, 40)
+
+    async def scenario(store):
+        analyses = analyses_of(store, Clock(600))
+        with closing(analyses.data):
+            # The later exports complete traces that have already been counted.
+            for first_s, end_s in ((0, 50), (90, 300), (50, 90)):
+                await store.write(spans.batch(first_s, end_s))
+                await analyses.scheduler.advance()
+            routes = query_routes(store.reader, analyses.data.clock, analyses=analyses)
+            client = checked_client(Starlette(routes=routes))
+
+            async def get(name, **params):
+                return (
+                    await client.get(f"/api/zs/{name}", params=_RANGE | params)
+                ).json()
+
+            services = (await get("services", separateHealthChecks="true"))["services"]
+            endpoints = (await get("endpoints"))["operations"]
+            checks = [
+                each["healthChecks"] for each in services if "healthChecks" in each
+            ]
+            for figures in (*services, *checks, random.choice(endpoints)):
+                assert not figures.get("estimated")
+                for outcome, field in _FIELDS.items():
+                    query = figures["traces"].get(outcome)
+                    assert len(query or "") <= 200
+                    if outcome not in figures["traces"].get("inexact", ()):
+                        found = await _found(store.reader, query) if query else []
+                        assert len(found) == figures.get(field, 0), query
+            return endpoints, await _counted(
+                store.reader,
+                "{ work:kind = request || work:kind = healthCheck }"
+                " | count_over_time() by (resource.service.name, work:name, work:outcome)",
+            )
+
+    endpoints, counted = with_store(scenario)
+
+    expected = Counter()
+    for row in endpoints:
+        outcomes = {"failed": row["errors"], "rejected": row.get("rejected", 0)}
+        outcomes["succeeded"] = row["calls"] - sum(outcomes.values())
+        for outcome, count in outcomes.items():
+            expected[row["service"], row["operation"], outcome] += count
+    assert counted == +expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("max_listed", [1_000, 3])
+def test_stores_agree_with_the_reference(with_store, seed, monkeypatch, max_listed):
+    monkeypatch.setattr(work_candidates, "MAX_LISTED_TRACES", max_listed)
+    spans = mixed_traces(Random(seed), 40).batch()
+    queries = [
+        "{ span:outcome = failed }",
+        "{ span:outcome = rejected }",
+        "{ work:outcome != succeeded && work:kind != background }",
+        '{ work:name = "GET /carts/?" || work:name = "query Orders" }',
+        "{ work:outcome = failed } >> { kind = client }",
+        "{ work:outcome = failed } !> { work:kind != nil }",
+        "{ work:outcome = rejected } && { kind = consumer }",
+        "{ !(work:outcome = failed) && status = error }",
+    ]
+
+    async def scenario(store):
+        reference = MemoryStore()
+        await reference.write(spans)
+        await store.write(spans)
+        for text in queries:
+            expected = await _found(reference.reader, text)
+            assert await _found(store.reader, text) == expected, text
+        assert await _found(reference.reader, queries[0])
+
+    with_store(scenario)
+
+
+def test_search_finds_the_newest_failures_of_a_long_range(query_store):
+    spans = Recording()
+    failed = []
+    for at_s in range(0, 20_000, 1_000):
+        spans.add("api GET /a", at_s + 1, facts=http(200))
+        failed.append(spans.add("api GET /a", at_s, facts=http(500)).trace_id)
+    query = TraceQuery(traceql=parse("{ work:outcome = failed }").root, limit=7)
+
+    traces = query_store([spans.batch()], lambda reader: reader.find_traces(query))
+
+    assert [each.trace_id for each in traces] == failed[:-8:-1]
+
+
+def test_server_span_with_the_id_of_its_call_has_its_own_outcome(query_store):
+    call = span(1, 1, kind=SpanKind.CLIENT)
+    served = span(1, 1, kind=SpanKind.SERVER, attributes=tuple(http(404).items()))
+    spans = batch(of_service("web", call), of_service("api", served))
+
+    found = query_store(
+        [spans], lambda reader: _found(reader, "{ work:outcome = rejected }")
+    )
+
+    assert found == [(served.span_id, SpanKind.SERVER)]
