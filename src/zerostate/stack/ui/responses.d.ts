@@ -22,6 +22,7 @@ export interface Acknowledgement {
 export interface AddedDestination {
   destination: ListedDestination;
   added: boolean;
+  note: string | null;
 }
 
 export interface Affected {
