@@ -147,7 +147,8 @@ def _terms_of_standard_form(row: StoredSpan, stored: StoredSpan) -> Iterator[str
         yield from filter(None, [renamed_to(operation_name(standard.name))])
     status = http_status(dict(standard.attributes))
     if status and status != http_status(sent.attributes):
-        yield any_of(_equalities(sent.attributes, STATUS_SPELLINGS))
+        # The negations allow the status to be on another event than the message.
+        yield f"!(!({any_of(_equalities(sent.attributes, STATUS_SPELLINGS))}))"
     is_implied = standard.status.code != stored.span.status.code and not status
     # Withdrawn requests have the same error as those whose caller gave up.
     if is_implied or ending_of(facts_of(row)) is Ending.CALLER_LEFT:
