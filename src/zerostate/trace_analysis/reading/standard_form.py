@@ -173,6 +173,8 @@ def _is_request(span: SpanFacts, dialect: table.Dialect | None) -> bool:
 
 def _implied_error(span: SpanFacts) -> str:
     """Describe a failure, unless other attributes do."""
+    if span.kind == Kind.CONSUMER:
+        return first_text(span.attributes, keys.ERROR_TYPE, *table.THROWN)
     if http_status(span.attributes) or _error_texts(span):
         return ""
     return _grpc_name(span) or (NO_RESPONSE if span.kind == Kind.CLIENT else "")

@@ -156,3 +156,9 @@ def test_request_that_is_served_after_its_caller_gave_up_is_not_skew():
     spans = [call, TimedSpan(2, 1, 3 * 10**10, 3 * 10**10 + 10**7, "api")]
 
     assert clock_offsets(spans, parents_first(spans)) == {0: 0, 1: 0}
+
+
+def test_failure_of_a_consumer_is_described_by_its_exception():
+    job = SpanFacts("process", Kind.CONSUMER, {"event.exception.type": "Declined"})
+
+    assert standard_form(job).error == "Declined"
