@@ -13,10 +13,10 @@ from zerostate.stack.gaps import search
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import SpanPage
 
-GET = {"http.request.method": "GET", "url.path": "/items/1"}
+STATUS = "http.response.status_code"
+GET = {"http.request.method": "GET", "url.path": "/items/1", STATUS: 200}
 ROUTED = GET | {"http.route": "/items/{id}"}
 IDENTITY = {"service.version": "1", "service.instance.id": "a"}
-STATUS = "http.response.status_code"
 
 
 @pytest.fixture
@@ -68,6 +68,21 @@ def test_gaps_name_what_each_service_lacks(ask):
     }
     assert "otelsql" in body["gaps"][1]["remedy"]
     assert body["complete"]
+
+
+def test_requests_with_only_a_url_lack_statuses_and_routes(ask, monkeypatch):
+    monkeypatch.setattr(search, "_MAX_EXEMPLARS", 0)
+    url = {"url.full": "https://shop.example/items/1"}
+    recording = Recording()
+    call = recording.add("function shop", 1, facts=url)
+    recording.add("function GET", 1, parent=call, kind=SpanKind.CLIENT, facts=GET)
+    recording.add("crashed shop", 1, facts=url | {"http.route": "/"}, error="panic")
+    recording.add("earlier shop", 1, facts=ROUTED)
+    recording.serve("earlier shop", range(200, 230), facts=url)
+
+    body = ask(recording, kinds="statuses,routes")
+
+    assert kinds_of(body) == {"function": ["statuses", "routes"]}
 
 
 def test_job_without_calls_takes_the_place_of_server_spans(ask):

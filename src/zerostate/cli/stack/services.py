@@ -113,7 +113,9 @@ async def fetch_listing(
 
 
 async def endpoint_gaps(query: QueryClient, params: Mapping[str, str]) -> list[str]:
-    return await view_gaps(query, params, GapKind.SERVER_SPANS, GapKind.ROUTES)
+    return await view_gaps(
+        query, params, GapKind.SERVER_SPANS, GapKind.STATUSES, GapKind.ROUTES
+    )
 
 
 def listing_lines(

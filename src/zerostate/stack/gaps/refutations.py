@@ -11,7 +11,11 @@ from zerostate.trace_analysis.reading.query_text import (
     matches,
 )
 from zerostate.trace_analysis.reading.tables import conventions as keys
-from zerostate.trace_analysis.reading.tables.dialects import METHOD_KEY, ROUTE_SPELLINGS
+from zerostate.trace_analysis.reading.tables.dialects import (
+    METHOD_KEY,
+    ROUTE_SPELLINGS,
+    STATUS_SPELLINGS,
+)
 
 # Some routers record an empty route for an unknown path.
 _HAS_ROUTE: Final = any_of(
@@ -24,6 +28,7 @@ _PROCESSES: Final = any_of(
 
 REFUTATIONS: Final = {
     GapKind.SERVER_SPANS: f"(kind = server || kind = consumer || (kind = client && {_PROCESSES}))",
+    GapKind.STATUSES: f"kind != client && {has_any(*keys.HTTP_STATUS, *STATUS_SPELLINGS)}",
     GapKind.ROUTES: f"kind != client && {_HAS_ROUTE}",
     GapKind.QUERIES: has_any(*keys.DB_SYSTEM, *keys.STATEMENT),
     GapKind.STATEMENTS: has_any(*keys.STATEMENT),

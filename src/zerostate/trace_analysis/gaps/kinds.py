@@ -7,6 +7,7 @@ class GapKind(StrEnum):
     """A kind of gap. Gaps are listed in this order, which starts with the greatest loss."""
 
     SERVER_SPANS = auto()
+    STATUSES = auto()
     ROUTES = auto()
     EXCEPTIONS = auto()
     STACK_TRACES = auto()

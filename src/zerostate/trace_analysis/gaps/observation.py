@@ -18,6 +18,7 @@ from zerostate.trace_analysis.reading.requests import (
     Work,
 )
 from zerostate.trace_analysis.reading.roles import DROPPED, is_health_check, rejection
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE
 from zerostate.trace_analysis.reading.tables import conventions as keys
 from zerostate.trace_analysis.reading.tables.conventions import first_text
 from zerostate.trace_analysis.timing.span_tree import SpanTree
@@ -136,6 +137,8 @@ class Observations:
         attributes = span.attributes
         if first_text(attributes, *keys.ROUTE) or _ROUTE_IN_NAME.search(span.name):
             self.received.add(GapKind.ROUTES)
+        if first_text(attributes, *keys.HTTP_STATUS):
+            self.received.add(GapKind.STATUSES)
         if rejection(attributes, has_error_status=span.is_failed) == DROPPED:
             self.dropped[request.operation] += 1
         elif span.is_server and span.is_failed:
@@ -144,9 +147,15 @@ class Observations:
         if request.outcome is Outcome.REJECTED or is_health_check(request.operation):
             return
         self.expected.update(_OF_EVERY_SERVER)
-        is_http = span.is_server and first_text(attributes, *keys.HTTP_METHOD)
-        if is_http and not (is_named or first_text(attributes, *keys.RPC_METHOD)):
+        # A serverless function may record only the URL of its request.
+        is_http = first_text(attributes, *keys.HTTP_METHOD, *keys.URL)
+        is_rpc = is_named or first_text(attributes, *keys.RPC_METHOD)
+        if span.is_server and is_http and not is_rpc:
             self.expected.add(GapKind.ROUTES)
+            # A request that failed or is still running may have sent no response.
+            is_unfinished = span.is_failed or STATE_ATTRIBUTE in attributes
+            if not is_unfinished:
+                self.expected.add(GapKind.STATUSES)
 
 
 def _is_lone_call(tree: SpanTree, own: set[int], root: int) -> bool:

@@ -84,6 +84,7 @@ _BY_LANGUAGE: Final = {
 
 _GENERIC: Final = {
     GapKind.SERVER_SPANS: "Add the OpenTelemetry instrumentation of the server or its framework.",
+    GapKind.STATUSES: "Set http.response.status_code on the server span.",
     GapKind.ROUTES: "Add the framework's instrumentation, or set http.route on the server span and name the span after it.",
     GapKind.EXCEPTIONS: "Record the exception on the current span in the error handler.",
     GapKind.STACK_TRACES: "Record exceptions with exception.stacktrace, and keep it in the Collector.",

@@ -10,6 +10,7 @@ _MAX_NAMED_OPERATIONS: Final = 3
 
 _SENTENCES: Final = {
     GapKind.SERVER_SPANS: "{service} sends calls but no server spans, so any requests that it serves are not counted.",
+    GapKind.STATUSES: "{service} sends no HTTP status codes, so an error response counts as a success unless its span is marked as failed.",
     GapKind.ROUTES: "{service} sends no HTTP routes, so its endpoints may be merged or split.",
     GapKind.EXCEPTIONS: "{service} sends failures of {operations} without an exception or a message, so Errors cannot say what went wrong, or whether the caller had left.",
     GapKind.STACK_TRACES: "{service} sends errors without stack traces, so Errors has no source lines for it.",
