@@ -17,6 +17,7 @@ from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import MemoryStore, SeriesQuery, TraceQuery
 from zerostate.stack.store.queries import work_candidates
 from zerostate.stack.traceql import parse
+from zerostate.trace_analysis.reading.roles import MAX_NAME_CHARS, operation_name
 
 _END_NS = T0_NS + 300 * 10**9
 _RANGE = {"start": T0_NS, "end": _END_NS}
@@ -156,5 +157,38 @@ def test_server_span_with_the_id_of_its_call_has_its_own_outcome(query_store):
     found = query_store(
         [spans], lambda reader: _found(reader, "{ work:outcome = rejected }")
     )
+
+    assert found == [(served.span_id, SpanKind.SERVER)]
+
+
+def test_name_is_found_if_it_was_truncated_before_its_id_was_replaced(query_store):
+    name = "GET /reports/12345/" + "x" * MAX_NAME_CHARS
+    spans = Recording()
+    served = spans.add(f"api {name}", 1)
+    text = f'{{ work:name = "{operation_name(name)}" }}'
+
+    found = query_store([spans.batch()], lambda reader: _found(reader, text))
+
+    assert found == [(served.span_id, SpanKind.SERVER)]
+
+
+@pytest.mark.parametrize(
+    ("at_s", "time_s", "error"),
+    [(61, 1, "declined"), (2, 70, None)],
+    ids=["a late failed operation", "an abandoned operation"],
+)
+def test_failure_is_found_by_an_operation_inside_the_request(
+    query_store, at_s, time_s, error
+):
+    spans = Recording()
+    served = spans.add("api POST /graphql", 1, 65, facts=http(200))
+    operation = {
+        "kind": SpanKind.INTERNAL,
+        "facts": {"graphql.operation.type": "query"},
+    }
+    spans.add("api query Cart", at_s, time_s, parent=served, error=error, **operation)
+    text = "{ kind = server && work:outcome = failed }"
+
+    found = query_store([spans.batch()], lambda reader: _found(reader, text))
 
     assert found == [(served.span_id, SpanKind.SERVER)]

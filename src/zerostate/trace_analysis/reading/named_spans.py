@@ -22,26 +22,32 @@ from zerostate.trace_analysis.reading.tables.role_keys import GRAPHQL_NAME, GRAP
 
 def may_name(operation: str) -> str:
     """Return the condition for the spans whose name or attributes may give an operation's name."""
-    return any_of(filter(None, [recorded_as(operation), renamed_to(operation)]))
+    # A name is truncated before its ids are replaced, so its length does not show that it was.
+    may_be_truncated = "?" in operation
+    conditions = (
+        recorded_as(operation, is_prefix=may_be_truncated),
+        renamed_to(operation, is_prefix=may_be_truncated),
+    )
+    return any_of(filter(None, conditions))
 
 
-def recorded_as(operation: str) -> str:
+def recorded_as(operation: str, *, is_prefix: bool = False) -> str:
     """Return the condition for the spans whose own name is an operation, with ids for ``?``."""
     literals = re.split(r"[/ ]\?", operation)
-    is_truncated = len(operation) == MAX_NAME_CHARS
+    is_truncated = is_prefix or len(operation) == MAX_NAME_CHARS
     if len(literals) == 1 and not is_truncated:
         return f"name = {quoted(operation)}"
     pattern = rf"(?:{ID_IN_NAME}|[/ ]\?)".join(map(escaped, literals))
     return matches("name", pattern + ".*" * is_truncated)
 
 
-def renamed_to(operation: str) -> str:
+def renamed_to(operation: str, *, is_prefix: bool = False) -> str:
     """Return the condition for the spans whose attributes may give an operation's name, if any can."""
     first, _, rest = operation.partition(" ")
     if not (rest and re.fullmatch("[A-Za-z_]+", first)):
         return ""
     literals = list(map(escaped, rest.split("/?")))
-    ending = ".*" * (len(operation) == MAX_NAME_CHARS)
+    ending = ".*" * (is_prefix or len(operation) == MAX_NAME_CHARS)
     if first.lower() in ("query", "mutation", "subscription"):
         name = _any_matches(GRAPHQL_NAME, escaped(rest) + ending)
         return all_of([_any_matches(GRAPHQL_TYPE, first), name])

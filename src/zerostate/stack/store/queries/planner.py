@@ -74,11 +74,17 @@ def plan_selections(
         for chunk in snapshot.matching(query, condition, in_memory=True):
             yield TraceLevelSelection(snapshot, chunk, traceql)
         return
-    for chunk in snapshot.matching(query, condition):
+    chunks = iter(snapshot.matching(query, condition))
+    following = next(chunks, None)
+    while (chunk := following) is not None:
         # Dividing a chunk takes queries, which this spares a caller that has enough.
         yield _NoSpans(chunk.last_start_ns)
+        following = next(chunks, None)
+        following_ns = 0 if following is None else following.last_start_ns
         for part in work_parts(snapshot, chunk, traceql):
-            yield TraceLevelSelection(snapshot, part, traceql, is_divided=True)
+            yield TraceLevelSelection(
+                snapshot, part, traceql, is_divided=True, following_ns=following_ns
+            )
 
 
 def load_matching_traces(
@@ -247,17 +253,20 @@ class TraceLevelSelection:
 
     Attributes:
         is_divided: Whether the candidates are one of the `work_parts`.
+        following_ns: The latest start in the selections that follow. Chunks overlap in
+            time, so it can be later than the spans of a part.
     """
 
     snapshot: BackendSnapshot
     candidates: BackendSelection
     query: SpansetExpression
     is_divided: bool = False
+    following_ns: int = 0
     _cache: dict[tuple[tuple[str, Column], ...], pa.Table] = field(default_factory=dict)
 
     @property
     def last_start_ns(self) -> int:
-        return self.candidates.last_start_ns
+        return max(self.candidates.last_start_ns, self.following_ns)
 
     def rows(
         self, statement: exp.Query, columns: Columns = NO_COLUMNS

@@ -2,11 +2,14 @@
 
 import numpy as np
 
+from kit.stack.recording import Recording, http
 from kit.stack.spans import T0_NS
 from kit.stack.stores import one, with_store
+from zerostate.stack.store import TraceQuery
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities import period_sample
-from zerostate.stack.store.segments.read import span_samples
+from zerostate.stack.store.segments.read import span_conversion, span_samples
+from zerostate.stack.traceql import parse
 
 
 async def _seal(store, number):
@@ -42,7 +45,7 @@ def test_weights_stay_with_their_spans_if_some_segments_are_cached(
     def convert_oldest(stored, segment, indices, **_):
         table = selected(stored, segment, indices, is_cached=False)
         if segment is stored.segments[0]:
-            return span_samples._convert(table, [segment])
+            return span_conversion.convert_table(table, [segment])
         return table
 
     async def work(store):
@@ -58,3 +61,30 @@ def test_weights_stay_with_their_spans_if_some_segments_are_cached(
     rows = with_store(tmp_path, work).rows
 
     assert rows["weight"][rows["start_s"].argsort()].tolist() == [1, 2, 3]
+
+
+def test_search_by_outcome_finds_the_newest_in_overlapping_segments(tmp_path):
+    failed = {"facts": http(500)}
+    text = '{ resource.service.name = "api" && work:outcome = failed }'
+    query = TraceQuery(traceql=parse(text).root, limit=2)
+    # The segments with the newest spans have only old matches.
+    segments = [
+        ((80, 81, 82, 83), ()),
+        *(((10 + n,), (90 + n,)) for n in range(4)),
+        ((40, 41, 42), (100,)),
+    ]
+
+    async def work(store):
+        spans = Recording()
+        for own_s, others_s in segments:
+            spans.serve("api GET /a", own_s, **failed)
+            spans.serve("web GET /b", others_s, **failed)
+            await store.write(spans.batch())
+            await store._spans.flush()
+            spans._groups.clear()
+        page = await store.reader.find_spans(query)
+        traces = await store.reader.find_traces(query)
+        return [e.span.start_ns for e in page.spans], [e.start_ns for e in traces]
+
+    newest_ns = [T0_NS + at_s * 10**9 for at_s in (83, 82)]
+    assert with_store(tmp_path, work) == (newest_ns, newest_ns)
