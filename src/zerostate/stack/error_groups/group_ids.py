@@ -19,6 +19,7 @@ from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.error_groups.fingerprint import (
     SCHEMA_OBJECT,
     RootCause,
+    Rules,
     class_name,
     dependency_message,
     message_key,
@@ -83,6 +84,15 @@ def identity(cause: TraceError, root: RootCause) -> Identity:
     return Identity(_id(cause, tuple(details)), ignores_message)
 
 
+def id_of_0_7(cause: TraceError, exception: Mapping[str, AnyValue]) -> str:
+    """Return the id that release 0.7.0 gave an error, whose message did not name its type."""
+    kind, message, stacktrace = sent_fields(exception)
+    stacktrace = "" if cause.caller else stacktrace
+    root = root_cause(kind, message, stacktrace, rules=Rules.RELEASE_0_7)
+    origin = cause.origin | {"message": (cause.unnamed or cause.origin)["message"]}
+    return identity(cause._replace(origin=origin), root).group_id
+
+
 def former_ids(cause: TraceError, exception: Mapping[str, AnyValue]) -> tuple[str, ...]:
     """Return the ids that the releases 0.6.0, 0.5.0 and 0.4.0 gave an error."""
     kind, message, stacktrace = sent_fields(exception)
@@ -106,7 +116,9 @@ def released_ids(cause: TraceError, root: RootCause) -> tuple[str, str]:
 
 
 def _released_root(kind: str, message: str, stacktrace: str) -> RootCause:
-    return root_cause(kind, _released_message(message), stacktrace, as_released=True)
+    return root_cause(
+        kind, _released_message(message), stacktrace, rules=Rules.RELEASE_0_6
+    )
 
 
 def _as_released(cause: TraceError) -> TraceError:

@@ -8,6 +8,7 @@ from zerostate.semconv.attributes import STDERR
 from zerostate.stack.error_groups.group_ids import (
     MAX_HASHED_CHARS,
     former_ids,
+    id_of_0_7,
     identity,
     stable_hash,
 )
@@ -237,7 +238,8 @@ class Failure(NamedTuple):
         root = root_cause(kind, message, "" if cause.caller else stacktrace)
         group_id, ignores_message = identity(cause, root)
         literal = cause.literal or cause
-        released = dict.fromkeys(former_ids(literal, _exception_of(literal)))
+        older = former_ids(literal, _exception_of(literal))
+        released = dict.fromkeys((id_of_0_7(cause, _exception_of(cause)), *older))
         return cls(
             group_id=group_id,
             former_ids=tuple(each for each in released if each != group_id),

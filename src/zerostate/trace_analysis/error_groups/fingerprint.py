@@ -3,6 +3,7 @@
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from enum import IntEnum, auto
 from itertools import zip_longest
 from sys import getsizeof
 from typing import Final, NamedTuple
@@ -77,14 +78,18 @@ _RELEASED_FUNCTION: Final = re.compile(
 )
 """With `_RELEASED_FILE`, the libraries of release 0.6.0, on which former group ids depend."""
 
+_FUNCTION_OF_0_7: Final = re.compile(
+    _RELEASED_FUNCTION.pattern
+    + r"|^io\.(?:micronaut|smallrye)\.|\$quarkus\w*invoker\$"
+    + r"|(?:_Subclass|_ClientProxy|\$Intercepted)[.$]|\.\$[\w$]+\$Definition[.$]"
+)
+
 # The web UI has a copy of the next two patterns, which a test compares.
 LIBRARY_FILE: Final = re.compile(
     _RELEASED_FILE.pattern + r"|/\.?cargo/(?:registry|git)/|^/rustc/|/rustlib/src/"
 )
 LIBRARY_FUNCTION: Final = re.compile(
-    _RELEASED_FUNCTION.pattern
-    + r"|^io\.(?:micronaut|smallrye)\.|\$quarkus\w*invoker\$"
-    + r"|(?:_Subclass|_ClientProxy|\$Intercepted)[.$]|\.\$[\w$]+\$Definition[.$]"
+    _FUNCTION_OF_0_7.pattern
     + r"|^(?:0x[0-9a-f]+|\d+)\.\w+$"  # a lambda of the JVM, whose name ends with an address
     + r"|^(?::|(?:Phoenix|Plug|Bandit|ThousandIsland|Ecto|DBConnection|Postgrex|Oban|Enum|Stream|Map|Keyword|Access"
     + r"|Kernel|Task|GenServer)\.).*/\d+$"  # Elixir
@@ -157,6 +162,14 @@ _SOCKET_ERROR: Final = re.compile(
     r"(?i)refused|timed? ?out|reset|unreachable|broken pipe|no route|gaierror|socket"
     r"|unknownhost|ENOTFOUND"
 )
+
+
+class Rules(IntEnum):
+    """A version of the rules that read a stack trace. Former group ids depend on the old ones."""
+
+    RELEASE_0_6 = auto()
+    RELEASE_0_7 = auto()
+    CURRENT = auto()
 
 
 class RootCause(NamedTuple):
@@ -280,13 +293,10 @@ def _constant_parts(message: str) -> tuple[list[str], bool]:
 
 
 def root_cause(
-    kind: str, message: str, stacktrace: str, *, as_released: bool = False
+    kind: str, message: str, stacktrace: str, *, rules: Rules = Rules.CURRENT
 ) -> RootCause:
-    """Return the root cause of an exception, given its type, message and stack trace.
-
-    `as_released` applies the rules of the releases up to 0.6.0.
-    """
-    return _root_cause(kind, message, stacktrace, as_released)
+    """Return the root cause of an exception, given its type, message and stack trace."""
+    return _root_cause(kind, message, stacktrace, rules)
 
 
 def _size_bytes(value: object) -> int:
@@ -299,14 +309,14 @@ def _root_cause(
     kind: str,
     message: str,
     stacktrace: str,
-    as_released: bool,  # noqa: FBT001  # `memoise` takes no keywords
+    rules: Rules,
 ) -> RootCause:
-    is_after_blank = not as_released and skip_blank_lines(message) != message
+    is_after_blank = rules > Rules.RELEASE_0_6 and skip_blank_lines(message) != message
     if is_after_blank:
         message = skip_blank_lines(message)
     chain = (
         []
-        if as_released and ELIXIR_FRAME.search(stacktrace)
+        if rules < Rules.CURRENT and ELIXIR_FRAME.search(stacktrace)
         else parse_stack_trace(stacktrace)
     )
     # Node.js records the numeric code of a DOMException as its type, and Celery logs a wrapper.
@@ -323,7 +333,7 @@ def _root_cause(
     wrappers = tuple(thrown.header for thrown in chain[1:])
     root = RootCause(kind, message, [], (), is_located=False, wrappers=wrappers)
     for thrown in chain:
-        candidates = _application_frames(thrown.frames, as_released=as_released)
+        candidates = _application_frames(thrown.frames, rules)
         if _OVERFLOW.search(kind) or _OVERFLOW.match(message):
             candidates = _cycle(candidates) or candidates
         if candidates:
@@ -368,12 +378,14 @@ def _package_entries(frames: dict[str, Frame]) -> Iterator[str]:
 
 
 def _application_frames(
-    frames: list[Frame], *, as_released: bool = False
+    frames: list[Frame], rules: Rules = Rules.CURRENT
 ) -> list[Frame]:
-    if as_released:
+    if rules is Rules.RELEASE_0_6:
         return list(_frames_outside(frames, _RELEASED_FILE, _RELEASED_FUNCTION))
-    frames = _without_native_ruby(frames)
-    own = list(_frames_outside(frames, LIBRARY_FILE, LIBRARY_FUNCTION))
+    functions = _FUNCTION_OF_0_7
+    if rules is Rules.CURRENT:
+        frames, functions = _without_native_ruby(frames), LIBRARY_FUNCTION
+    own = list(_frames_outside(frames, LIBRARY_FILE, functions))
     # In a build without debug information, no frame has a source.
     return [frame for frame in own if frame.path not in _NO_SOURCE] or own
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zerostate.trace_analysis.error_groups.fingerprint import root_cause
+from zerostate.trace_analysis.error_groups.fingerprint import Rules, root_cause
 
 _RUBY_FRAMES = [
     ("order.rb:12", "total", "Order#total"),
@@ -51,4 +51,6 @@ def test_elixir_error_has_the_frames_of_the_application():
 
 
 def test_released_rules_do_not_read_elixir():
-    assert not root_cause("Elixir.KeyError", "", _ELIXIR, as_released=True).frames
+    assert not root_cause(
+        "Elixir.KeyError", "", _ELIXIR, rules=Rules.RELEASE_0_7
+    ).frames
