@@ -39,15 +39,14 @@ from zerostate.stack.requests.figures import (
     outcomes_of,
 )
 from zerostate.stack.requests.stored import StoredRequests
+from zerostate.stack.selection.inner_failures import inner_failures
 from zerostate.stack.selection.request_queries import (
-    FAILED,
     FAILED_SPAN,
     MARKED,
     REJECTED_SPAN,
     Scope,
     is_work_of,
     request_queries,
-    span_filter,
 )
 from zerostate.stack.selection.stored_spans import spans_of_endpoint, spans_of_service
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
@@ -151,12 +150,11 @@ async def _conditions(_request: Request) -> Response:
 
 @cache
 def _request_conditions() -> RequestConditions:
-    unmarked = span_filter(FAILED, "status != error")
     return {
         "served": is_work_of(*_SERVED),
         "marked": MARKED,
         "rejected": REJECTED_SPAN,
-        "innerFailures": f"({unmarked} >> {span_filter(MARKED)})",
+        "innerFailures": inner_failures(),
         "idInName": ID_IN_NAME,
         "maxNameChars": MAX_NAME_CHARS,
     }

@@ -148,6 +148,24 @@ def test_released_conditions_select_requests_and_their_outcomes(client):
     assert services(f"{parts['innerFailures']} << {served}") == ["api"]
 
 
+def test_inner_failures_are_operations_and_not_calls():
+    spans = Recording()
+    operation = {
+        "kind": SpanKind.INTERNAL,
+        "facts": {"graphql.operation.type": "query"},
+    }
+    marked = spans.add("api POST /graphql", 1, error="")
+    spans.add("api query Cart", 1, parent=marked, error="", **operation)
+    unmarked = spans.add("web GET /", 1, facts={"http.response.status_code": 500})
+    spans.add("web SELECT", 1, parent=unmarked, kind=SpanKind.CLIENT, error="")
+    client = query_client(spans.batch())
+
+    query = client.get("/api/zs/request-conditions").json()["innerFailures"]
+    found = client.get("/tempo/api/search", params=_RANGE | {"q": query}).json()
+
+    assert [each["rootServiceName"] for each in found["traces"]] == ["api"]
+
+
 def test_versions_count_outcomes(client):
     versions = _get(client, "durations", service="web")["versions"]
 
