@@ -59,6 +59,9 @@ _MEMORY_MB: Final = 200
 _MIN_MEMORY_MB: Final = 64
 """DuckDB's memory limit, above which queries spill to disk. It also grows with the budget."""
 
+_MIN_JOINED_VALUES: Final = 5
+"""DuckDB evaluates an ``IN`` list of so many constants with a join."""
+
 _FULL_SCAN_SELECTIVITY: Final = 0.2
 """Fraction of matching spans above which nearly every trace is assumed to match."""
 
@@ -224,7 +227,7 @@ class Engine:
                 parts.append(
                     f"SELECT *, {matched} AS {MATCHED} FROM ({relation}) {trace_filter}"
                 )
-            elif is_large or tables:
+            elif is_large or tables or _may_join([condition, *computed.values()]):
                 parts.append(f"SELECT *, {matched} AS {MATCHED} FROM ({relation})")
             else:
                 results.append(
@@ -260,7 +263,7 @@ class Engine:
         """Return all spans of `segments`, with the same columns as `complete_traces`.
 
         Ids are read with Arrow, which is much faster. The Arrow and DuckDB results
-        align because DuckDB preserves row order.
+        align because DuckDB preserves row order in a statement without a join.
         """
         relation = self._relation(cursor, segments, columns or ["kind"])
         values = cursor.sql(
@@ -444,6 +447,15 @@ def _in_scan_order(segments: Sequence[Segment]) -> list[Segment]:
 def _select_list(columns: Mapping[str, exp.Expr]) -> str:
     return "".join(
         f", {value.sql('duckdb')} AS {_quoted(name)}" for name, value in columns.items()
+    )
+
+
+def _may_join(expressions: Iterable[exp.Expr]) -> bool:
+    """Return whether DuckDB may need a join, as it does for a subquery or a long list of values."""
+    return any(
+        isinstance(node, exp.Select) or len(node.expressions) >= _MIN_JOINED_VALUES
+        for each in expressions
+        for node in each.find_all(exp.Select, exp.In)
     )
 
 
