@@ -84,14 +84,16 @@ def test_background_work_is_not_worded_as_requests(page, ui):
     expect(page.locator(".statements details")).to_contain_text("1 ms, 1 call")
 
 
-def test_comparison_of_errors_omits_rejections_and_unmarked_errors(page, ui):
+def test_comparison_of_errors_omits_rejections_but_not_unmarked_errors(page, ui):
     page.goto(f"{ui}{SHOP}&operation=GET+/items/%3F&kind=server")
     selected = page.locator(".why").get_by_role("link", name="1 span", exact=True)
     assert found_by(ui, selected) == {CRASHED}
 
     page.goto(ui + SHOP)
     expect(page.get_by_role("link", name="Slow vs. normal")).to_be_visible()
-    expect(page.get_by_role("link", name="Errors vs. successes")).to_have_count(0)
+    page.get_by_role("link", name="Errors vs. successes").click()
+    selected = page.locator(".why").get_by_role("link", name="4 spans", exact=True)
+    assert found_by(ui, selected) == {FAILED, ABORTED, PROXIED, CRASHED}
 
 
 @pytest.mark.parametrize("path", ["/?lookback=1h", "/services", SHOP])
@@ -133,5 +135,7 @@ def test_health_checks_do_not_dilute_the_error_ratio(page, tmp_path):
             expect(page.get_by_text("health checks").first).to_be_visible()
             expect(page.get_by_text("6.8%")).to_have_count(0)
         links = page.get_by_role("table", name="Versions").get_by_role("link")
-        expect(links).to_have_text(["10", "50%", "10", "100%"])
+        expect(links).to_have_text(
+            ["10", "50%", "10 ms", "10 ms", "10", "100%", "10 ms", "10 ms"]
+        )
         page.goto("about:blank")
