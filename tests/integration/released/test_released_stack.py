@@ -5,6 +5,7 @@ import json
 import re
 import time
 from datetime import datetime
+from functools import cache, partial
 
 import httpx
 import pytest
@@ -93,6 +94,34 @@ def corrected(fields):
     return without_rate(fields)
 
 
+def with_selected_spans(value, select):
+    """Replace the queries in a response with the spans that they select, however they are written."""
+    match value:
+        case list():
+            return [with_selected_spans(each, select) for each in value]
+        case dict():
+            fields = {k: with_selected_spans(v, select) for k, v in value.items()}
+            if "calls" in value and "traces" in value:
+                queries = value["traces"].items()
+                fields["traces"] |= {k: select(q) for k, q in queries if k != "inexact"}
+            if "service" in value and value.get("condition"):
+                fields["condition"] = select(f"{{ {value['condition']} }}")
+            return fields
+    return value
+
+
+def selected_spans(stack, client, body, query):
+    params = {
+        "q": f"({query}) | count_over_time() by (trace:id, span:id)",
+        "start": body["start"] * 1000,
+        "end": body["end"] * 1000,
+    }
+    url = f"{stack.ready['ui']}/tempo/api/metrics/query"
+    series = client.get(url, params=params).raise_for_status().json()["series"]
+    assert series, query
+    return sorted(str(each["labels"]) for each in series)
+
+
 def assert_recorded_responses(released, stack, client):
     responses = json.loads(
         (released.directory / "responses.json").read_text(), object_hook=corrected
@@ -104,7 +133,11 @@ def assert_recorded_responses(released, stack, client):
             recorded["end"] -= 60 * 10**6
         asked_s = time.time()
         actual = client.get(stack.ready["ui"] + path).raise_for_status().json()
-        assert restrict(actual, recorded) == recorded, path
+        comparable = restrict(actual, recorded), recorded
+        if comparable[0] != recorded:
+            select = cache(partial(selected_spans, stack, client, actual))
+            comparable = [with_selected_spans(each, select) for each in comparable]
+        assert comparable[0] == comparable[1], path
         if "dataStart" in actual:
             assert_rates(actual, asked_s, time.time())
 
