@@ -26,6 +26,10 @@ VIOLATIONS = {
         "stack.store.segments.format",
         "zerostate.stack.store.segments.read",
     ),
+    "the analyses of spans build on their reading": (
+        "trace_analysis.reading",
+        "zerostate.trace_analysis.timing",
+    ),
     "the stages of incidents are layered": (
         "trace_analysis.incidents.measure",
         "zerostate.trace_analysis.incidents.search",

@@ -123,7 +123,9 @@ def test_marked_message_reaches_each_mailbox(send):
     assert (code, output.count(": accepted")) == (0, 2), output
     recipients = sorted(each["To"] for each in messages)
     assert recipients == ["oncall@example.test", "ops@example.test"]
-    assert messages[0]["Subject"] == "[ZeroState] Test notification"
+    assert messages[0]["Subject"] == (
+        "[ZeroState] Test notification from ZeroState; no action is needed."
+    )
     assert messages[0]["From"].addresses[0].display_name == "Équipe, Shop"
 
 
