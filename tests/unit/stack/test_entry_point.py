@@ -80,4 +80,10 @@ def test_variables_of_up_are_named_after_their_options():
         if each.envvar != f"ZEROSTATE_{each.name.upper()}"
     }
 
-    assert irregular == {"cors_origin", "triage_user", "trusted_proxy", "_verbose"}
+    assert irregular == {
+        "cors_origin",
+        "notify_user",
+        "triage_user",
+        "trusted_proxy",
+        "_verbose",
+    }

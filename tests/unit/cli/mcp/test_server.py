@@ -96,7 +96,9 @@ def test_list_services_includes_operations():
     *charge, rate = other.split()[1:4]
     assert (bank, shop) == (["bank", "charge", "server"], ["shop", "GET", "/cart"])
     assert charge == ["charge", "client"]
-    assert float(rate) == pytest.approx(1 / 60, rel=0.5)
+    count, unit = rate.split("/")
+    per_second = float(count) / {"min": 60, "h": 3600}[unit]
+    assert per_second == pytest.approx(1 / 60, rel=0.5)
 
 
 def test_find_traces_and_show_trace():
