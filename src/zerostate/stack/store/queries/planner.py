@@ -76,7 +76,8 @@ def plan_selections(
         return
     chunks = iter(snapshot.matching(query, condition))
     following = next(chunks, None)
-    while (chunk := following) is not None:
+    while following is not None:
+        chunk = following
         # Dividing a chunk takes queries, which this spares a caller that has enough.
         yield _NoSpans(chunk.last_start_ns)
         following = next(chunks, None)
