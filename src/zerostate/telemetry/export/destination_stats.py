@@ -32,6 +32,8 @@ class DestinationStats:
         self.server = server
         self.duration_s: Callable[[float, str], None] | None = None
         """Callback that receives the duration and ``error.type`` of each export call."""
+        self.is_closed = False
+        """Whether queued spans count as dropped. Guarded by the ledger's lock."""
         self._clear()
 
     def _clear(self) -> None:
@@ -158,11 +160,15 @@ class DestinationStats:
 
         The caller must hold the ledger's lock.
         """
-        return self._spooled + self._dropped.total()
+        return self._spooled + self._own_dropped().total()
 
     def all_dropped(self) -> Counter[str]:
         """Return drops by reason. The caller must hold the ledger's lock."""
-        return self._dropped + self._recovered_dropped
+        return self._own_dropped() + self._recovered_dropped
+
+    def _own_dropped(self) -> Counter[str]:
+        abandoned = self.queued if self.is_closed else 0
+        return self._dropped + Counter({DropReason.SHUTDOWN: abandoned})
 
     def snapshot(
         self, waiting: int, before_export: Mapping[str, int]
@@ -175,9 +181,9 @@ class DestinationStats:
         """
         return DestinationSnapshot(
             exported=self._exported,
-            queued=self.queued + waiting,
+            queued=waiting if self.is_closed else self.queued + waiting,
             spooled=self._spooled,
-            dropped=dict(self._dropped + Counter(before_export)),
+            dropped=dict(self._own_dropped() + Counter(before_export)),
             recovered=RecoveredSnapshot(
                 found=self._found,
                 exported=self._recovered_exported,

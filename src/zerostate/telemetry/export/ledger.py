@@ -118,13 +118,17 @@ class SpanLedger:
             self._dropped[reason] += spans
 
     def close(self) -> None:
-        """Count queued spans, and any that arrive later, as dropped at shutdown.
+        """Count undelivered spans, and any that arrive later, as dropped at shutdown.
 
         A thread that passed the capacity check before shutdown may still enqueue its span.
+        One that missed the deadline may still hold spans, which count as dropped unless it
+        exports or spools them after all.
         """
         with self.lock:
             self._is_closed = True
             self._drop_queued()
+            for account in self._accounts.values():
+                account.is_closed = True
 
     def _drop_queued(self) -> None:
         while self._queue:
@@ -137,6 +141,7 @@ class SpanLedger:
                 self._drop_queued()
             before_export = self._before_export()
             waiting = len(self._queue)
+            encoding = 0 if self._is_closed else self._encoding
             # Read `ended` before `started`, so that concurrent updates cannot make
             # `live` negative.
             discarded = self._discarded.value()
@@ -150,10 +155,10 @@ class SpanLedger:
                 discarded=discarded,
                 queue_spans=waiting,
                 queue_capacity=self._capacity,
-                encoding=self._encoding,
+                encoding=encoding,
                 truncated_values=self.truncated_values,
                 destinations={
-                    name: account.snapshot(waiting + self._encoding, before_export)
+                    name: account.snapshot(waiting + encoding, before_export)
                     for name, account in self._accounts.items()
                 },
             )
@@ -163,6 +168,8 @@ class SpanLedger:
         for reason, tally in self._lock_free_drops.items():
             if spans := tally.value():
                 total[reason] += spans
+        if self._is_closed and self._encoding:
+            total[DropReason.SHUTDOWN] += self._encoding
         return total
 
     def drops(self) -> Mapping[tuple[str, str], int]:
@@ -180,8 +187,7 @@ class SpanLedger:
     def lost_or_spooled(self) -> int:
         """Return the number of spooled or dropped spans across all destinations."""
         with self.lock:
-            lost = self._dropped.total()
-            lost += sum(tally.value() for tally in self._lock_free_drops.values())
+            lost = self._before_export().total()
             return lost + sum(a.lost_or_spooled() for a in self._accounts.values())
 
     def metrics(self) -> Iterator[MetricPoint]:

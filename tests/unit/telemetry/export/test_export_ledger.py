@@ -109,6 +109,21 @@ def test_imbalance_reports_missing_span() -> None:
     assert ledger.snapshot().imbalance() == {"otlp": 1}
 
 
+def test_batch_held_at_close_counts_as_dropped_until_it_is_spooled() -> None:
+    ledger = SpanLedger()
+    account = account_of(ledger)
+    account.queued = 5
+
+    ledger.close()
+
+    at = ledger.snapshot().destinations["otlp"]
+    assert (at.queued, at.spooled, at.dropped) == (0, 0, {"shutdown": 5})
+    assert ledger.drops() == {("otlp", "shutdown"): 5}
+    assert account.spooled(Batch(b"", 5, 1))
+    at = ledger.snapshot().destinations["otlp"]
+    assert (at.queued, at.spooled, at.dropped) == (0, 5, {})
+
+
 def test_span_queued_after_close_is_counted() -> None:
     ledger = SpanLedger()
     account_of(ledger)

@@ -274,17 +274,21 @@ def test_shutdown_honours_timeout_and_counts_every_span() -> None:
 
 
 def test_shutdown_honours_timeout_when_encoder_hangs() -> None:
-    may_encode = threading.Event()
+    is_encoding, may_encode = threading.Event(), threading.Event()
 
     def encoder(spans) -> Encoded:
+        is_encoding.set()
         assert may_encode.wait(LONG_S)
         return encode(spans)
 
     with pipeline_to(FakeTarget(), encoder=encoder) as (pipeline, ledger):
         put_all(pipeline, ledger, range(700))
+        assert is_encoding.wait(LONG_S)
 
         assert not pipeline.shutdown(0.05)
 
+        at = ledger.snapshot().destinations["d0"]
+        assert (at.queued, at.dropped) == (0, {"shutdown": 700})
         assert ledger.snapshot().imbalance() == {}
         encoder_thread = pipeline._threads[0]
         may_encode.set()
