@@ -177,4 +177,4 @@ def test_search_beyond_its_limit_covers_the_busiest_services(ask, monkeypatch):
 def test_unknown_kind_is_rejected(ask):
     body = ask(Recording().serve("shop GET", [1]), kinds="metrics")
 
-    assert "expected some of server_spans," in body["error"]["message"]
+    assert "expected some of sampling,server_spans," in body["error"]["message"]

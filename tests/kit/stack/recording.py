@@ -42,12 +42,13 @@ class Recording:
         weight=1,
         is_ok=False,
         is_exported=True,
+        trace=None,
     ):
         """Record a span. `name` is the service and the operation, and `error` a message."""
         service, operation = name.split(" ", 1)
         self._count += 1
         # Multiplied, so that the ids are spread over the buckets of a sample.
-        new_trace_id = trace_id(self._count * 40_503)
+        new_trace_id = trace_id(trace or self._count * 40_503)
         success = Status(code=StatusCode.OK) if is_ok else _UNSET
         new = Span(
             trace_id=parent.trace_id if parent else new_trace_id,

@@ -33,6 +33,7 @@ from zerostate.stack.api.responses import NOT_FOUND, v1_error, v1_errors
 from zerostate.stack.api.shared_views import SharedViews
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Sources
+from zerostate.stack.derived.weighted_rollups import with_inferred_weights
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
@@ -70,6 +71,8 @@ def query_routes(
             running=running,
         )
         analyses = Analyses(reader, DerivedData(sources, clock))
+    rates = analyses.data.sources.rates
+    weighted = with_inferred_weights(reader, rates)
     errors = analyses.errors
     jobs = JobsApi(reader, clock, running)
     incidents = IncidentsApi(analyses.incidents, clock)
@@ -84,11 +87,11 @@ def query_routes(
         *V1Api(reader, clock).routes(),
         *CompareApi(reader, clock, logs, metrics).routes(),
         *CriticalPathApi(live).routes(),
-        *DurationsApi(reader, clock, analyses.requests).routes(),
+        *DurationsApi(weighted, clock, analyses.requests).routes(),
         *ErrorGroupsApi(reader, errors, clock).routes(),
         evaluation_route(analyses.evaluator, errors.history),
-        *FindingsApi(reader, live, clock, jobs, analyses).routes(),
-        gaps_route(reader, logs, clock),
+        *FindingsApi(weighted, live, clock, jobs, analyses).routes(),
+        gaps_route(reader, logs, clock, rates),
         queries_route(analyses.statements),
         *incidents.routes(),
         *jobs.routes(),
@@ -101,8 +104,8 @@ def query_routes(
         *V3Api(reader, live).routes(),
         *MonitorApi(reader, clock).routes(),
         *NetworkApi(reader, clock).routes(),
-        *OperationsApi(reader, clock, analyses.requests).routes(),
-        *ServiceGraphApi(reader, clock, analyses.requests).routes(),
+        *OperationsApi(weighted, clock, analyses.requests).routes(),
+        *ServiceGraphApi(weighted, clock, analyses.requests).routes(),
         Route("/api/transform", v1_errors(transform), methods=["POST"]),
         Route("/api/{rest:path}", _unknown),
     ]

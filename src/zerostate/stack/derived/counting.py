@@ -7,6 +7,7 @@ from typing import Final, NamedTuple, Self
 
 import numpy as np
 
+from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.derived.request_counts import RequestCounts
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.period_sample import STEP_NS, STEP_S
@@ -47,6 +48,7 @@ class Counts(NamedTuple):
 
 async def count_period(
     samples: SpanSamples,
+    rates: InferredRates,
     sample: Spans,
     times_s: range,
     starts_ns: range | None = None,
@@ -56,6 +58,7 @@ async def count_period(
     The steps that the sample has cut are read in full, unless they are too large for that.
     `starts_ns` further restricts the spans that count.
     """
+    sample = rates.weighted(sample)
     parts: list[Counts] = []
     pending: dict[int, Spans] = {}
     first_s = times_s.start
@@ -68,7 +71,8 @@ async def count_period(
         first_ns = step_s * NS_PER_S
         last_ns = first_ns + STEP_NS - 1
         with suppress(TooManySpansError):
-            pending[step_s] = await samples.of_range(first_ns, last_ns, BUCKETS)
+            whole = await samples.of_range(first_ns, last_ns, BUCKETS)
+            pending[step_s] = rates.weighted(whole)
 
     def total() -> Counts:
         rest = _count(sample, pending, starts_ns).during(range(first_s, times_s.stop))

@@ -32,7 +32,9 @@ class Readings:
 
     def __init__(self, data: DerivedData) -> None:
         self.recipients: Final[list[Recipient]] = []
-        self.reader: Final = SpanReader(data.sources.samples, data.problems)
+        self.reader: Final = SpanReader(
+            data.sources.samples, data.problems, rates=data.sources.rates
+        )
         self._lock = asyncio.Lock()
 
     def share(self, batch: Sequence[int], reading: Reading, state: FeedState) -> None:

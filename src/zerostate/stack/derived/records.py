@@ -36,6 +36,8 @@ from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.facts import Fact
 from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.sampling.inference import Rate
+from zerostate.trace_analysis.sampling.samplers import Sampler
 
 FORMAT_VERSION: Final = 7
 
@@ -320,6 +322,18 @@ class _Summary(_Array):
     is_transposed: bool = False
 
 
+class _Rate(_Array):
+    sampler: Sampler
+    ratio: float
+    is_partial: bool
+
+
+class _RateHistory(_Map):
+    starts: tuple[int, ...]
+    rates: tuple[_Rate | None, ...]
+    last_minute: int
+
+
 RECORDS: Final[dict[str, type]] = {
     "changes": _Change,
     "cursors": int,
@@ -331,6 +345,7 @@ RECORDS: Final[dict[str, type]] = {
     "surveys": _Survey,
     "witnesses": float,
     "rejections": float,
+    "sampling": _RateHistory,
 }
 """The record of each kind of row in the table ``facts``."""
 
@@ -338,6 +353,7 @@ PARTS: Final[dict[type, type]] = {
     Series: _Series,
     Track: _Track,
     Origin: _Origin,
+    Rate: _Rate,
     Fact: _Fact,
     detector.Progress: _Progress,
     detector.EvidenceQuery: _Query,

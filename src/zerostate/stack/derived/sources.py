@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from typing import NamedTuple, Self
 
+from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import DurableStore, LogReader
 from zerostate.stack.store.capabilities.analysis import Analysis
@@ -29,6 +30,7 @@ class Sources:
     Attributes:
         journals: Those of the store, or None if other processes write to it too.
         rejections_s: The periods in which exports were rejected due to overload, oldest first.
+        rates: The sampling that the spans do not record, as the evaluator has inferred it.
     """
 
     samples: SpanSamples
@@ -39,6 +41,7 @@ class Sources:
     running: RunningSpans | None = None
     journals: Journals | None = None
     rejections_s: list[tuple[float, float]] = field(default_factory=list)
+    rates: InferredRates = field(default_factory=InferredRates)
 
     def arrivals(self) -> object:
         """Return a value that changes with the logs and the metrics, or None if it is unknown."""

@@ -3,15 +3,24 @@
 import asyncio
 import math
 from collections import deque
-from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    Callable,
+    Collection,
+    Hashable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from dataclasses import replace
-from typing import Final, NamedTuple, Self, final
+from typing import Final, NamedTuple, Self, TypeAlias, final
 
 import numpy as np
 
 from zerostate._base.caches import LruCache
 from zerostate.stack.derived.counting import Counts, count_period
 from zerostate.stack.derived.feed import FeedState
+from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.capabilities.span_samples import SpanSamples
@@ -49,6 +58,9 @@ _NAME_BYTES: Final = 400
 MEASUREMENT: Final = "the measurement of some traces"
 _MAX_ATTEMPTS: Final = 200
 """The parts of a batch that are tried in the search for the traces that cannot be measured."""
+
+Observer: TypeAlias = Callable[[Spans, range], None]
+"""Receives the spans of a period before their inferred weights are looked up. Blocks."""
 
 
 def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[int]]:
@@ -94,10 +106,16 @@ class SpanReader:
     """Unless they are sampled, the charges of a minute do not depend on the other minutes of its batch."""
 
     def __init__(
-        self, samples: SpanSamples, problems: Problems, *, extends: bool = False
+        self,
+        samples: SpanSamples,
+        problems: Problems,
+        *,
+        extends: bool = False,
+        rates: InferredRates | None = None,
     ) -> None:
         """With `extends`, the caller must report all changes to `outdate`."""
         self._samples, self._problems, self._extends = samples, problems, extends
+        self._rates = InferredRates() if rates is None else rates
         self._cache = LruCache[int, Charges](
             MEMORY.scaled(_CACHE_BYTES, _CACHE_BYTES // 4)
         )
@@ -134,23 +152,28 @@ class SpanReader:
             return [previous, *batch]
         return batch
 
-    async def read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
+    async def read(
+        self,
+        batch: Sequence[int],
+        counts: Mapping[int, int],
+        observe: Observer | None = None,
+    ) -> Reading:
         """Read one of the `batches` from the store."""
         with self._problems.isolate(MEASUREMENT):
-            return await self._read(batch, counts)
+            return await self._read(batch, counts, observe)
         # Only the minutes whose spans cannot be converted are omitted.
         if len(batch) == 1:
             period_s = range(batch[0] * 60, batch[0] * 60 + 60)
             return Reading(Charges.join([]), Counts.missing(period_s))
         halves = batch[: len(batch) // 2], batch[len(batch) // 2 :]
-        return Reading.join([await self.read(e, counts) for e in halves])
+        return Reading.join([await self.read(e, counts, observe) for e in halves])
 
     async def count(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
         """Like `read`, but the result may lack the charges, which cost more than the counters."""
         period_s = range(batch[0] * 60, batch[-1] * 60 + 60)
         with self._problems.isolate(MEASUREMENT):
             spans = await self._whole_requests(period_s.start, period_s.stop, counts)
-            counted = await count_period(self._samples, spans, period_s)
+            counted = await count_period(self._samples, self._rates, spans, period_s)
             return Reading(Charges.join([]), counted)
         # This finds the minutes at fault, and keeps the others.
         return await self.read(batch, counts)
@@ -163,7 +186,9 @@ class SpanReader:
         counted = Counts.missing(period_s)
         with self._problems.isolate(MEASUREMENT):
             spans = await self._sample_of_minute(minute, state)
-            counted = await count_period(self._samples, spans, period_s, starts_ns)
+            counted = await count_period(
+                self._samples, self._rates, spans, period_s, starts_ns
+            )
         return Reading(Charges.join([]), counted)
 
     async def _sample_of_minute(self, minute: int, state: FeedState) -> Spans:
@@ -180,7 +205,9 @@ class SpanReader:
             self._minute_samples.put(key, spans, size_bytes)
         return spans
 
-    async def _read(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
+    async def _read(
+        self, batch: Sequence[int], counts: Mapping[int, int], observe: Observer | None
+    ) -> Reading:
         first_s, end_s, kept = batch[0] * 60, (batch[-1] + 1) * 60, []
         if (known := self._open.get(batch[0])) and known[1] < math.inf:
             earlier, since_s = known
@@ -192,13 +219,17 @@ class SpanReader:
         for minute in batch:
             self._cache.discard(minute)
         period_s = range(first_s, end_s)
+        if observe:
+            await asyncio.to_thread(observe, spans, period_s)
         counted = Counts.missing(period_s)
         with self._problems.isolate(MEASUREMENT):
-            counted = await count_period(self._samples, spans, period_s)
+            counted = await count_period(self._samples, self._rates, spans, period_s)
 
         def measure() -> Reading:
             with CPU_LIMITER:
-                new = Reading(_charges(spans, first_s, end_s, self._problems), counted)
+                weighted = self._rates.weighted(spans)
+                charges = _charges(weighted, first_s, end_s, self._problems)
+                new = Reading(charges, counted)
                 whole = Reading.join([*kept, new]) if kept else new
                 for minute in batch[:-_OPEN_MINUTES]:
                     self._open.discard(minute)

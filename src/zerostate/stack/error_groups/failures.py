@@ -2,15 +2,20 @@
 
 from collections.abc import Callable, Hashable, Sequence
 from enum import IntFlag
-from typing import Final, NamedTuple, Self
+from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
 import numpy as np
 
+from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.error_groups.signature import Failure
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
 from zerostate.trace_analysis.reading.columns.arrays import combine, encode, largest_of
 from zerostate.trace_analysis.reading.columns.spans import Array
 from zerostate.units import NS_PER_S
+
+if TYPE_CHECKING:
+    from zerostate.stack.store.model.service_identity import Service
 
 OCCURRENCE: Final = np.dtype(
     [
@@ -140,6 +145,21 @@ class Failures(NamedTuple):
             weight=float(row["weight"]),
             user=int(row["user"]),
         )
+
+    def weighted(self, rates: InferredRates) -> Self:
+        """Apply the inferred sampling weights to the traces. Log records are not sampled."""
+        if not rates:
+            return self
+        rows = self.rows.copy()
+        at = np.flatnonzero((rows["cause"] >= 0) & ~has_mark(rows, Mark.LOGGED))
+        services: dict[Service, int] = {}
+        own = (
+            e.signature.service._replace(environment=e.environment) for e in self.causes
+        )
+        codes = encode(own, services)[rows["cause"][at]]
+        minutes = rows["start_ns"][at] // MINUTE_NS
+        rows["weight"][at] *= rates.weights(services, codes, minutes)
+        return self._replace(data=rows.tobytes())
 
     def where(self, selected: Array) -> Self:
         return self._replace(data=self.rows[selected].tobytes())

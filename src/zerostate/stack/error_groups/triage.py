@@ -83,7 +83,10 @@ class ErrorTriage:
         # On a busy stack, a search of the range would only delay the rounds further.
         is_stale |= not (is_complete or waits) and self.history.data.is_busy()
         failures = await self.history.failures(window, is_ready=is_complete or is_stale)
-        grouping = await asyncio.to_thread(error_groups, failures, window)
+        rates = self._evaluator.data.sources.rates
+        grouping = await asyncio.to_thread(
+            lambda: error_groups(failures.weighted(rates), window)
+        )
         if is_stale:
             grouping.body["complete"] = False
             grouping.body["lagging"] = True

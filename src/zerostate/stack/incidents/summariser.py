@@ -12,6 +12,7 @@ from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.feed import FIRST_SEQUENCE, FeedEntry, FeedState
 from zerostate.stack.derived.limits import LIVE_S, SLICE_S
 from zerostate.stack.derived.presence import Presence
+from zerostate.stack.derived.rate_tracker import RateTracker
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.derived.span_reader import Reading, SpanReader, batches
 from zerostate.stack.incidents.archive import LOGS, RUNNING, Minute, SummaryArchive
@@ -23,7 +24,11 @@ from zerostate.trace_analysis.incidents.measure.charges import Charges
 from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
 from zerostate.trace_analysis.incidents.measure.summaries import Summary, summarise
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
-from zerostate.trace_analysis.reading.columns.spans import MARGIN_S, MAX_REQUEST_S
+from zerostate.trace_analysis.reading.columns.spans import (
+    MARGIN_S,
+    MAX_REQUEST_S,
+    Spans,
+)
 
 _STALE: Final = -1
 
@@ -57,7 +62,10 @@ class Summariser:
         self.archive: Final = SummaryArchive(database)
         self.presence: Final = Presence(database)
         self.presence.upgrade()
-        self.reader: Final = SpanReader(sources.samples, problems, extends=True)
+        self.reader: Final = SpanReader(
+            sources.samples, problems, extends=True, rates=sources.rates
+        )
+        self._rates = RateTracker(database, sources.rates)
         self.position = database.records("position", Position).get("", Position())
         self.counts: Mapping[int, int] = {}
         self.cursor = database.records("cursors", int).get("summaries", FIRST_SEQUENCE)
@@ -70,6 +78,8 @@ class Summariser:
         self._not_replayed: set[int] = set()
         """The revised minutes, once stored. Their summaries may include spans that the feed
         reports later, which then change nothing and would never be evaluated."""
+        self._reweighted: set[int] = set()
+        """The pending minutes whose spans are unchanged, but have another inferred weight."""
         self._due_spans = 0
 
     @property
@@ -171,7 +181,9 @@ class Summariser:
             batch, has_changed = self.reader.next_batch(due, self.counts), True
             if batch[0] * 60 < now_s - LIVE_S:
                 deadline_s = min(deadline_s, monotonic() + SLICE_S)
-            reading = await self.reader.read(batch, self.counts)
+            # Examining the same traces again could revise their weights without end.
+            observe = None if self._reweighted.issuperset(batch) else self._observe
+            reading = await self.reader.read(batch, self.counts, observe)
             await asyncio.to_thread(self._offer, batch, reading, self._feed)
             await asyncio.to_thread(self._store, batch, reading.charges, now_s)
         await self._restore(now_s, min(deadline_s, monotonic() + SLICE_S))
@@ -180,6 +192,10 @@ class Summariser:
         has_changed |= await self._refresh_running(now_s)
         self._due(now_s)
         return has_changed
+
+    def _observe(self, spans: Spans, times_s: range) -> None:
+        with CPU_LIMITER, self._problems.isolate("the inference of sampling rates"):
+            self._rates.observe(spans, times_s)
 
     def _due(self, now_s: float) -> list[int]:
         """Return the minutes that await summarising, except future ones, and update the backlog."""
@@ -227,6 +243,7 @@ class Summariser:
         for number in numbers:
             self.reader.outdate(number, since_s[number] if since_s else 0)
         self._revised -= numbers
+        self._reweighted -= numbers
         # A coarse step cannot be corrected in part.
         coarse = self._coarse_siblings(numbers)
         refined = {n: minutes[n]._replace(is_coarse=False) for n in coarse}
@@ -288,9 +305,16 @@ class Summariser:
                 changed = self.archive.replace_spans(summaries, now_s)
             if not self._revised.issuperset(batch):
                 self._outdate(each for each in changed if each not in self._revised)
-        self._pending.difference_update(batch)
+            reweighted = self._rates.save(self.counts) & self.archive.minutes.keys()
+            self._pending.difference_update(batch)
+            self._reweighted.difference_update(batch)
+            self._reweight(reweighted - self._pending)
         self._not_replayed |= self._revised.intersection(batch)
         self._revised.difference_update(batch)
+
+    def _reweight(self, minutes: set[int]) -> None:
+        self.invalidate(minutes)
+        self._reweighted |= minutes
 
     def _outdate(self, minutes: Iterable[int]) -> None:
         self.position.invalidate((each * 60, each * 60 + 60) for each in minutes)
@@ -402,6 +426,7 @@ class Summariser:
             with self._database.transaction():
                 self.archive.prune(pruned)
                 self._remove(old)
+                self._rates.expire(min([*minutes, *self.counts], default=0))
         return bool(old or pruned)
 
 

@@ -120,10 +120,5 @@ def _divided(total: Histogram, sample: Sequence[Histogram]) -> Iterator[Histogra
         name = each.key.name if each.key.recorded_name else total.key.name
         yield total._replace(
             key=each.key._replace(name=name, is_estimate=True),
-            durations=_scaled(durations, share / durations.weight),
+            durations=durations.scaled(share / durations.weight),
         )
-
-
-def _scaled(durations: Durations, ratio: float) -> Durations:
-    counts = tuple(count * ratio for count in durations.counts)
-    return Durations(round(durations.total_ns * ratio), durations.buckets, counts)

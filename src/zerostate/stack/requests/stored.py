@@ -22,8 +22,8 @@ from zerostate.stack.derived.span_reader import Reading
 from zerostate.stack.requests.estimates import estimate
 from zerostate.stack.requests.figures import RequestFigures, key_in_view
 from zerostate.stack.store import Reader
+from zerostate.stack.store.aggregates.partial_minutes import cut_query
 from zerostate.stack.store.aggregates.span_metrics import (
-    MINUTE_NS,
     MetricsQuery,
     OperationMetrics,
 )
@@ -110,7 +110,7 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
             parts.append(self._counted(query, recent, range(first, run.start)))
             spans = [
                 replace(row, minute=query.step_of(row.minute))
-                for part in _restricted(query, run)
+                for part in cut_query(query, run)
                 for row in await self._metrics(part)
             ]
             parts.append(
@@ -224,24 +224,6 @@ def _few_runs(minutes: Iterable[int]) -> list[range]:
 
 def _step_minutes(query: MetricsQuery) -> int:
     return query.step_minutes or query.last_minute + 1 - query.first_minute
-
-
-def _restricted(query: MetricsQuery, minutes: range) -> Iterator[MetricsQuery]:
-    """Yield the queries for some minutes of a query, each of whose steps lies within one of its own."""
-    aligned = min(query.step_of(minutes.start) + _step_minutes(query), minutes.stop)
-    if query.step_of(minutes.start) == minutes.start:
-        aligned = minutes.stop
-    for first, end in ((minutes.start, aligned), (aligned, minutes.stop)):
-        starts_ns = query.starts_ns
-        if starts_ns is not None:
-            starts_ns = range(
-                max(starts_ns.start, first * MINUTE_NS),
-                min(starts_ns.stop, end * MINUTE_NS),
-            )
-        if first < end:
-            yield replace(
-                query, first_minute=first, last_minute=end - 1, starts_ns=starts_ns
-            )
 
 
 def _added(parts: Iterable[RequestCounts], query: MetricsQuery) -> RequestCounts:

@@ -6,6 +6,7 @@ from enum import StrEnum, auto
 class GapKind(StrEnum):
     """A kind of gap. Gaps are listed in this order, which starts with the greatest loss."""
 
+    SAMPLING = auto()
     SERVER_SPANS = auto()
     STATUSES = auto()
     ROUTES = auto()

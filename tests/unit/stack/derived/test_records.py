@@ -24,6 +24,7 @@ from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
 from zerostate.trace_analysis.incidents.measure.summaries import CELL, MESSAGE
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.templates import TEMPLATES
+from zerostate.trace_analysis.sampling.history import RateHistory
 
 CLASSES = {
     "changes": Change,
@@ -36,6 +37,7 @@ CLASSES = {
     "surveys": _Survey,
     "witnesses": float,
     "rejections": float,
+    "sampling": RateHistory,
 }
 
 

@@ -50,17 +50,41 @@ def split_query(query: MetricsQuery) -> Iterator[MetricsQuery]:
             )
 
 
+def cut_query(query: MetricsQuery, minutes: range) -> Iterator[MetricsQuery]:
+    """Yield the queries for some minutes of a query, each of whose steps lies within one of its own."""
+    aligned = minutes.stop
+    if query.step_minutes and query.step_of(minutes.start) != minutes.start:
+        aligned = min(query.step_of(minutes.start) + query.step_minutes, aligned)
+    for first, end in ((minutes.start, aligned), (aligned, minutes.stop)):
+        starts_ns = query.starts_ns
+        if starts_ns is not None:
+            starts_ns = range(
+                max(starts_ns.start, first * MINUTE_NS),
+                min(starts_ns.stop, end * MINUTE_NS),
+            )
+        if first < end:
+            yield replace(
+                query, first_minute=first, last_minute=end - 1, starts_ns=starts_ns
+            )
+
+
 def merged_metrics(
     fetch: Callable[[MetricsQuery], Iterable[OperationMetrics]], query: MetricsQuery
 ) -> tuple[OperationMetrics, ...]:
     """Return the rows of a query, given those of each result of `split_query`."""
     if query.starts_ns is None:
         return tuple(fetch(query))
+    return in_steps_of(query, (row for e in split_query(query) for row in fetch(e)))
+
+
+def in_steps_of(
+    query: MetricsQuery, parts: Iterable[OperationMetrics]
+) -> tuple[OperationMetrics, ...]:
+    """Add up the rows of parts of a query in its steps."""
     groups = defaultdict[Hashable, list[OperationMetrics]](list)
-    for part in split_query(query):
-        for row in fetch(part):
-            step = query.step_of(row.minute)
-            groups[step, row.identity, row.operation, row.kind, row.status].append(row)
+    for row in parts:
+        step = query.step_of(row.minute)
+        groups[step, row.identity, row.operation, row.kind, row.status].append(row)
     return sorted_metrics(
         replace(
             rows[0],

@@ -115,6 +115,12 @@ class Durations:
             any(histogram.is_estimate for histogram in histograms),
         )
 
+    def scaled(self, ratio: float) -> "Durations":
+        """Return the estimate that is a multiple of these counts."""
+        counts = tuple(count * ratio for count in self.counts)
+        total_ns = round(self.total_ns * ratio)
+        return Durations(total_ns, self.buckets, counts, is_estimate=True)
+
     def quantiles_ns(self, ratios: Iterable[float]) -> list[float]:
         """Estimate the quantiles `ratios`. An empty histogram yields zeros."""
         if not self.counts:

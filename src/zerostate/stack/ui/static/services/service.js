@@ -119,7 +119,7 @@ export function show(page) {
   const findings = rankedFindings(page, range, scope.service);
   page.view.append(
     endpoints,
-    gapNote(page, ofKinds(gaps, "server_spans", "statuses", "routes")),
+    gapNote(page, ofKinds(gaps, "sampling", "server_spans", "statuses", "routes")),
     problems(page, scope, range, found, findings.all),
     queries,
     h("div", { class: "service-diagnosis" }, card("Findings", null, findings.element)),

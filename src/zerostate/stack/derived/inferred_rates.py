@@ -1,0 +1,74 @@
+"""The sampling rates that have been inferred for the services, and the weights that follow."""
+
+import hashlib
+import json
+from collections.abc import Iterable, Mapping
+from typing import Final, final
+
+import numpy as np
+
+from zerostate.stack.store.model.service_identity import Service
+from zerostate.trace_analysis.reading.columns.arrays import encode
+from zerostate.trace_analysis.reading.columns.spans import Array, Spans
+from zerostate.trace_analysis.sampling.history import RateHistory
+from zerostate.trace_analysis.sampling.inference import weight_of
+
+_UNSAMPLED: Final = RateHistory()
+
+
+def key_of(service: Service) -> str:
+    """Return a hash of a service's names, so that a deletion has no text to remove."""
+    return hashlib.blake2b(json.dumps(service).encode(), digest_size=12).hexdigest()
+
+
+def services_of(spans: Spans) -> tuple[list[Service], Array]:
+    """Return the services of some spans, and the index of each span's."""
+    indices: dict[Service, int] = {}
+    own = (Service(e.name, e.namespace, e.environment) for e in spans.origins)
+    codes = encode(own, indices)
+    return list(indices), codes[spans.rows["origin"]]
+
+
+@final
+class InferredRates:
+    """The rates that `RateTracker` has last published. Any thread may read them."""
+
+    def __init__(self) -> None:
+        self._sampled: Mapping[str, RateHistory] = {}
+
+    def __bool__(self) -> bool:
+        """Return whether any service samples, or did."""
+        return bool(self._sampled)
+
+    def publish(self, histories: Mapping[str, RateHistory]) -> None:
+        self._sampled = {key: e for key, e in histories.items() if any(e.rates)}
+
+    def of(self, service: Service) -> RateHistory:
+        return self._sampled.get(key_of(service), _UNSAMPLED) if self else _UNSAMPLED
+
+    def weight(self, service: Service, minute: int) -> float:
+        return weight_of(self.of(service).rate_at(minute))
+
+    def weight_changes(self, minutes: range) -> list[int]:
+        """Return the minutes of a range, after its first, at which any service's weight changes."""
+        changes = {n for e in self._sampled.values() for n in e.weight_changes()}
+        return sorted(each for each in changes if each in minutes[1:])
+
+    def weights(
+        self, services: Iterable[Service], codes: Array, minutes: Array
+    ) -> Array:
+        """Return the weight of each row, given the index of its service and its minute."""
+        weights = np.ones(len(codes))
+        for code, history in enumerate(map(self.of, services)):
+            if history is not _UNSAMPLED:
+                is_own = codes == code
+                weights[is_own] = history.weights_at(minutes[is_own])
+        return weights
+
+    def weighted(self, spans: Spans) -> Spans:
+        """Multiply the recorded weights of spans by the inferred ones."""
+        if not self:
+            return spans
+        rows = spans.rows.copy()
+        rows["weight"] *= self.weights(*services_of(spans), rows["start_s"] // 60)
+        return spans._replace(rows=rows)

@@ -1,0 +1,131 @@
+"""The upkeep of the inferred sampling rates as the spans of new minutes are read."""
+
+from collections.abc import Collection, Iterator
+from typing import Final, final
+
+import numpy as np
+
+from zerostate.stack.derived.database import Database
+from zerostate.stack.derived.inferred_rates import InferredRates, key_of, services_of
+from zerostate.stack.store.capabilities.period_sample import STEP_S
+from zerostate.trace_analysis.reading.columns.arrays import combine
+from zerostate.trace_analysis.reading.columns.spans import Array, Spans
+from zerostate.trace_analysis.sampling.history import RateHistory
+from zerostate.trace_analysis.sampling.inference import TRACE
+
+_RECORDS: Final = "sampling"
+
+_STEP_TRACES: Final = 20
+"""The traces of a service and step that are examined. More would only repeat the evidence."""
+
+_CONTEXT_TRACES: Final = 300
+_CONTEXT_S: Final = 3_600
+"""The nearest traces of earlier reads are examined again, because one read may have too few."""
+
+_MAX_CONTEXTS: Final = 1_000
+"""The services whose traces are remembered, at up to 7 kB each."""
+
+
+@final
+class RateTracker:
+    """The stored rates of all services. Its methods block, and raise like `Database`."""
+
+    def __init__(self, database: Database, published: InferredRates) -> None:
+        self._database = database
+        self._published = published
+        self._saved = database.records(_RECORDS, RateHistory)
+        self._histories = dict(self._saved)
+        self._contexts: dict[str, Array] = {}
+        published.publish(self._histories)
+
+    def observe(self, spans: Spans, times_s: range) -> None:
+        """Revise and publish the rates, given all spans of some entire steps."""
+        for key, new in _traces_by_service(spans, times_s):
+            traces = _with_context(new, self._contexts.pop(key, new[:0]), times_s)
+            history = self._histories.get(key, RateHistory())
+            self._histories[key] = history.with_traces(traces)
+            self._contexts[key] = _nearest(traces, times_s)
+            if len(self._contexts) > _MAX_CONTEXTS:
+                del self._contexts[next(iter(self._contexts))]
+        self._published.publish(self._histories)
+
+    def save(self, minutes: Collection[int]) -> set[int]:
+        """Store the rates, and return those of some minutes whose weights have changed."""
+        changed: set[int] = set()
+        for key, new in self._histories.items():
+            old = self._saved.get(key)
+            if old is not None and _differ_in_weights(old, new):
+                changed |= _reweighted(old, new, minutes)
+        self._database.update_records(_RECORDS, self._saved, self._histories)
+        self._saved = dict(self._histories)
+        return changed
+
+    def expire(self, first_minute: int) -> None:
+        """Forget the rates before a minute."""
+        self._histories = {
+            key: each.since(first_minute)
+            for key, each in self._histories.items()
+            if each.last_minute >= first_minute
+        }
+        self.save(())
+        self._published.publish(self._histories)
+
+
+def _differ_in_weights(old: RateHistory, new: RateHistory) -> bool:
+    return (old.starts[1:], old.rates) != (new.starts[1:], new.rates)
+
+
+def _reweighted(
+    old: RateHistory, new: RateHistory, minutes: Collection[int]
+) -> set[int]:
+    # The service has no spans in the summarised minutes outside of its earlier history.
+    own = np.array([n for n in minutes if old.starts[0] <= n <= old.last_minute], int)
+    return set(own[old.weights_at(own) != new.weights_at(own)].tolist())
+
+
+def _traces_by_service(spans: Spans, times_s: range) -> Iterator[tuple[str, Array]]:
+    """Yield the key of each service, and the `TRACE` rows of some traces that entered it."""
+    services, codes = services_of(spans)
+    starts_s = spans.rows["start_s"]
+    is_top = spans.parents == np.arange(len(codes))
+    is_entry = is_top | (codes != codes[spans.parents])
+    at = np.flatnonzero(
+        is_entry & (starts_s >= times_s.start) & (starts_s < times_s.stop)
+    )
+    if not len(at):
+        return
+    traces = np.empty(len(at), TRACE)
+    traces["at_s"] = starts_s[at]
+    traces["high"] = spans.rows["trace_high"][at]
+    traces["low"] = spans.rows["trace_low"][at]
+    steps = (traces["at_s"] - times_s.start) // STEP_S
+    _, groups = combine(codes[at], steps)
+    # No sampler decides by the last bits of an id, so choosing by them skews nothing.
+    order = np.lexsort((traces["low"].astype(np.uint16), groups, codes[at]))
+    index = np.arange(len(order))
+    firsts = np.maximum.accumulate(index * (np.diff(groups[order], prepend=-1) != 0))
+    order = order[index - firsts < _STEP_TRACES]
+    used, starts = np.unique(codes[at][order], return_index=True)
+    for code, own in zip(used, np.split(traces[order], starts[1:]), strict=True):
+        yield key_of(services[code]), own
+
+
+def _distances_s(traces: Array, times_s: range) -> Array:
+    """Return the distance of each trace from a range, which is not positive inside it."""
+    at_s = traces["at_s"]
+    return np.asarray(np.maximum(times_s.start - at_s, at_s - times_s[-1]))
+
+
+def _with_context(new: Array, context: Array, times_s: range) -> Array:
+    distances_s = _distances_s(context, times_s)
+    is_near = (distances_s > 0) & (distances_s <= _CONTEXT_S)
+    traces = np.concatenate([context[is_near], new])
+    # A trace that enters a service repeatedly is evidence only once.
+    _, firsts = np.unique(traces["high"] ^ traces["low"], return_index=True)
+    return np.asarray(traces[firsts])
+
+
+def _nearest(traces: Array, times_s: range) -> Array:
+    """Return the traces that are nearest to either end of a range, where the next read starts."""
+    order = np.argsort(np.abs(_distances_s(traces, times_s)), kind="stable")
+    return np.asarray(traces[order[:_CONTEXT_TRACES]])
