@@ -8,6 +8,7 @@ from zerostate.trace_analysis.reading.columns.requests import RequestColumns
 from zerostate.trace_analysis.reading.columns.spans import SpanRecord, Spans
 from zerostate.trace_analysis.reading.origin import Origin
 from zerostate.trace_analysis.reading.requests import (
+    OUTSIDE_REQUESTS,
     AnalysedSpan,
     Outcome,
     TraceRequests,
@@ -20,6 +21,7 @@ from zerostate.trace_analysis.reading.timed_spans import TimedSpan
 pytestmark = pytest.mark.property
 
 _GRAPHQL = {"graphql.operation.type": "query"}
+_GET = {"http.method": "GET"}
 _SPANS = [
     ("POST /api", Kind.SERVER, {}),
     ("POST", Kind.SERVER, {}),
@@ -45,6 +47,10 @@ _SPANS = [
     ("connection", Kind.CLIENT, {"jdbc.datasource.name": "shop"}),
     ("handler", Kind.INTERNAL, {"http.route": "/items"}),
     ("GET", Kind.SERVER, {"http.status_code": 504}),
+    ("GET", Kind.SERVER, _GET),
+    ("GET /items/{id}", Kind.SERVER, _GET | {"http.route": "/items/{id}"}),
+    ("GET /items/*", Kind.SERVER, _GET),
+    ("GET", Kind.SERVER, _GET | {"http.status_code": 404}),
     ("send", Kind.PRODUCER, {}),
     ("process", Kind.CONSUMER, {}),
 ]
@@ -55,6 +61,8 @@ def _trace(rng):
     analysed, records, service = [], [], "a"
     # Few kinds of spans in one trace make their combinations likely.
     kinds = [_SPANS[0], *rng.sample(_SPANS, 4)]
+    if rng.random() < 0.3:
+        kinds[:3] = rng.sample([each for each in _SPANS if "http.method" in each[2]], 3)
     ids = list(range(1, rng.randrange(2, 10)))
     if rng.random() < 0.2:
         rng.shuffle(ids)
@@ -92,7 +100,9 @@ def test_columns_have_the_requests_of_the_model(rng):
 
         assert dict(enumerate(columns.entries.tolist())) == model.entries, analysed
         for entry, request in model.by_entry.items():
-            for field in ("work", "outcome", "naming", "deciding"):
+            named = columns.named.shapes[columns.named.rows["shape"][request.naming]]
+            assert request.operation in (named.name, OUTSIDE_REQUESTS), analysed
+            for field in ("work", "outcome", "naming", "deciding", "is_forwarded"):
                 assert getattr(columns, field)[entry] == getattr(request, field), (
                     field,
                     entry,

@@ -11,7 +11,7 @@ from zerostate.stack.store.evaluation.values import span_matches
 from zerostate.stack.store.model.index import traces_of
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Intrinsic
-from zerostate.trace_analysis.reading.named_spans import may_name
+from zerostate.trace_analysis.reading.named_spans import may_name_work
 from zerostate.trace_analysis.reading.requests import OUTSIDE_REQUESTS
 from zerostate.trace_analysis.reading.signs import Sign
 
@@ -43,4 +43,7 @@ def test_trace_of_named_work_has_a_span_that_may_name_it(random):
     for tree in map(TraceTree, traces_of(mixed_traces(random, 15).batch())):
         names = {tree.inferred(Intrinsic.WORK_NAME, row.span) for row in tree.spans}
         for name in names - {None, OUTSIDE_REQUESTS}:
-            assert _has_match(condition_of(may_name(name)), tree), (name, tree.spans)
+            assert _has_match(condition_of(may_name_work(name)), tree), (
+                name,
+                tree.spans,
+            )

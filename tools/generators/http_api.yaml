@@ -171,6 +171,8 @@ fields:
   OperationChange.kind: span kind in lower case
   OperationRow.points: non-empty steps; only with `step`
   ServiceRow.points: non-empty steps; only with `step`
+  ServiceRow.forwarded: "the part of its requests that [a proxy](requests.md#behind-a-proxy) in the same environment counts too; subtract it from a total of several services"
+  Point.forwarded: the same part as in the figures of the service; only in the points of a service
   ServiceRow.spans: metrics of its jobs, the `rootOperations`; only for a service without incoming calls
   atServer: durations measured by the server
   direction: "`in` if the other trace links to this one"

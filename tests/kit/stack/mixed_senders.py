@@ -12,6 +12,8 @@ _GRAPHQL = {"graphql.operation.type": "query"}
 
 _SPANS = [
     ("GET /items/7", _SERVER, _GET),
+    ("GET", _SERVER, _GET),
+    ("GET /*", _SERVER, _GET),
     ("GET /healthz", _SERVER, _GET),
     ("GET", _SERVER, _GET | {"url.path": "/ready"}),
     ("POST", _SERVER, {"http.method": "POST", "http.route": "/orders/{id}"}),
@@ -91,6 +93,8 @@ def mixed_traces(random, count):
         at_s, service = random.uniform(0, 120), random.choice("ab")
         # Few kinds of spans in one trace make their combinations likely.
         among = random.sample(_SPANS, 3)
+        if random.random() < 0.25:
+            among[:2] = _SPANS[1], random.choice(_SPANS[:4])
         spans = [_add_span(random, recording, at_s, service, parent=None, among=among)]
         for _ in range(random.randrange(5)):
             at_s += random.choice([0.001, 0.001, 0.001, 0.3, 14])

@@ -64,6 +64,10 @@ class Inference(IntFlag):
 
     NONE = 0
     IMPLIED_FAILURE = 2
+    BORROWED_NAME = 8
+    """Its name is the route of another span."""
+    FORWARDED = 16
+    """A proxy in the same environment counts it too."""
 
 
 class Key(NamedTuple):
@@ -132,6 +136,7 @@ class RequestCounts:
     def of(cls, spans: Spans, step_s: int, is_counted: Array) -> Self:
         """Count the spans of a mask. The others only complete their traces."""
         requests = RequestColumns(spans)
+        spans = requests.named
         names: dict[str, int] = {}
         sources = _of_requests, _of_calls, _of_unserved_calls
         parts = [source(spans, requests, names) for source in sources]
@@ -145,11 +150,7 @@ class RequestCounts:
         is_estimate = (rows["weight"] != 1) | (rows["time_s"] >= MAX_TIME_S)
         recorded = encode((each.recorded_name for each in spans.shapes), names)
         columns += rows["origin"], is_estimate, recorded[rows["shape"]]
-        is_implied = spans.column("is_implied_failure", bool)
-        has_implied = is_implied[at] | (
-            (views == View.CALL) & is_implied[requests.parents[at]]
-        )
-        columns.append(has_implied * int(Inference.IMPLIED_FAILURE))
+        columns.append(_inferences(requests, at, views))
         examples, groups = combine(*columns)
         fields = zip(*(each[examples].tolist() for each in columns), strict=True)
         keys: dict[Key, int] = {}
@@ -383,6 +384,21 @@ def _keys(
             names[recorded_name],
             inferences,
         )
+
+
+def _inferences(requests: RequestColumns, at: Array, views: Array) -> Array:
+    """Return the combination of `Inference` for each of the spans `at`."""
+    spans, parents = requests.named, requests.parents[at]
+    is_call = views == View.CALL
+    is_implied = spans.column("is_implied_failure", bool)
+    environments = encode((each.environment for each in spans.origins), {})
+    own, callers = environments[spans.rows["origin"][np.stack([at, parents])]]
+    masks = {
+        Inference.IMPLIED_FAILURE: is_implied[at] | (is_call & is_implied[parents]),
+        Inference.BORROWED_NAME: spans.column("has_borrowed_name", bool)[at] & ~is_call,
+        Inference.FORWARDED: requests.is_forwarded[at] & (own == callers) & ~is_call,
+    }
+    return np.asarray(sum(mask * int(flag) for flag, mask in masks.items()))
 
 
 def _times_s(spans: Spans, requests: RequestColumns) -> Array:

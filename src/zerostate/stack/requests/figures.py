@@ -43,6 +43,15 @@ class RequestMetrics(OperationMetrics):
             and Inference.IMPLIED_FAILURE not in Inference(self.inferences)
         )
 
+    @property
+    def has_borrowed_name(self) -> bool:
+        """Whether no condition on their own spans tells them from other operations."""
+        return Inference.BORROWED_NAME in Inference(self.inferences)
+
+    @property
+    def is_forwarded(self) -> bool:
+        return Inference.FORWARDED in Inference(self.inferences)
+
 
 class Outcomes(NamedTuple):
     """The sampling weight of the requests that did not succeed."""

@@ -30,6 +30,10 @@ class Counted(Protocol):
     @property
     def kind(self) -> int: ...
 
+    @property
+    def has_borrowed_name(self) -> bool:
+        """Whether the operation is the route of another span."""
+
 
 def spans_of_service(rows: Collection[Counted], others: Collection[Counted]) -> str:
     """Return the condition for the requests of a service, or "" if there is no short one.
@@ -74,5 +78,9 @@ def _named(rows: Iterable[Counted]) -> str:
 
 
 def _if_usable(condition: str, *named: Iterable[Counted]) -> str:
-    is_merged = any(e.operation == OTHER_OPERATIONS for rows in named for e in rows)
-    return "" if is_merged or len(condition) > _MAX_CHARS else condition
+    is_unnamed = any(
+        each.operation == OTHER_OPERATIONS or each.has_borrowed_name
+        for rows in named
+        for each in rows
+    )
+    return "" if is_unnamed or len(condition) > _MAX_CHARS else condition

@@ -19,7 +19,7 @@ from zerostate.trace_analysis.incidents.measure.statement_counts import (
     StatementCounts,
 )
 
-_REVISION: Final = 4
+_REVISION: Final = 5
 """Raise it if the templates of statements or the fields of a row change."""
 
 

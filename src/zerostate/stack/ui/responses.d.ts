@@ -1132,6 +1132,8 @@ export interface PipelineCounts extends Backlog {
 export interface Point extends RedMetrics {
   /** Unix time in µs, rounded down to a minute */
   start: number;
+  /** the same part as in the figures of the service; only in the points of a service */
+  forwarded?: RedMetrics;
 }
 
 export interface Port {
@@ -1399,6 +1401,8 @@ export interface ServiceRow extends Figures {
   /** metrics of all spans; only for a service with neither requests nor jobs */
   background?: Figures;
   healthChecks?: Figures;
+  /** the part of its requests that [a proxy](requests.md#behind-a-proxy) in the same environment counts too; subtract it from a total of several services */
+  forwarded?: RedMetrics;
   condition?: string;
   /** non-empty steps; only with `step` */
   points?: Point[];

@@ -31,6 +31,18 @@ def may_name(operation: str) -> str:
     return any_of(filter(None, conditions))
 
 
+def may_name_work(operation: str) -> str:
+    """Like `may_name`, with the spans whose route may name the request around them."""
+    _, _, route = operation.partition(" ")
+    if not route.startswith("/"):
+        return may_name(operation)
+    pattern = rf"(?:{ID_IN_NAME}|[/ ]\?)".join(map(escaped, re.split(r"[/ ]\?", route)))
+    may_be_truncated = "?" in operation or len(operation) == MAX_NAME_CHARS
+    fields = *keys.ROUTE, *dialects.ROUTE_SPELLINGS, dialects.PATH_SPELLINGS[0]
+    inner = _any_matches(fields, pattern + ".*" * may_be_truncated)
+    return any_of([may_name(operation), inner])
+
+
 def recorded_as(operation: str, *, is_prefix: bool = False) -> str:
     """Return the condition for the spans whose own name is an operation, with ids for ``?``."""
     literals = re.split(r"[/ ]\?", operation)

@@ -11,7 +11,7 @@ from enum import IntEnum
 from functools import cached_property
 from typing import Final, NamedTuple, Self, final
 
-from zerostate.trace_analysis.reading import roles
+from zerostate.trace_analysis.reading import roles, routes
 from zerostate.trace_analysis.reading.calls import CallKind, call_of
 from zerostate.trace_analysis.reading.roles import Role
 from zerostate.trace_analysis.reading.span_kind import Kind
@@ -68,6 +68,8 @@ class AnalysedSpan:
     scope: str = ""
     """The name of the instrumentation that recorded the span."""
     ending: Ending = Ending.UNKNOWN
+    route: str = ""
+    """The `specific_route` of a server span or an internal span."""
 
     @classmethod
     def of(cls, timed: TimedSpan, service: str, sent: SpanFacts) -> Self:
@@ -85,6 +87,9 @@ class AnalysedSpan:
             is_failed=span.error is not None,
             scope=span.scope,
             ending=ending_of(span),
+            route=routes.specific_route(span.attributes)
+            if span.kind <= Kind.SERVER
+            else "",
         )
 
 
@@ -92,8 +97,10 @@ class Request(NamedTuple):
     """A request, a job or a piece of background work.
 
     Attributes:
+        operation: The name of the span `naming`, or else the route of a span inside or behind it.
         naming: The index of the only operation that it carries, or else of its entry span.
         deciding: The index of the span that shows its outcome.
+        is_forwarded: Whether the request of a proxy stands for the same request of a user.
     """
 
     work: Work
@@ -101,6 +108,7 @@ class Request(NamedTuple):
     outcome: Outcome
     naming: int
     deciding: int
+    is_forwarded: bool = False
 
 
 @final
@@ -137,15 +145,12 @@ class TraceRequests:
             members[entry].append(index)
         requests = {entry: self._request(entry, own) for entry, own in members.items()}
         callees = defaultdict[int, list[int]](list)
-        # Callees come first, so that a failure passes through several proxies.
+        # Callees come first, so that a name and a failure pass through several proxies.
         for entry in reversed(members):
             if len(callees[entry]) == 1:
                 [callee] = callees[entry]
-                if self._passes_on_failure(requests, members[entry], callee):
-                    deciding = requests[callee].deciding
-                    requests[entry] = requests[entry]._replace(
-                        outcome=Outcome.FAILED, deciding=deciding
-                    )
+                if self._is_proxy(members[entry], members[callee]):
+                    self._pass_on(requests, entry, callee)
             if (parent := self.parents[entry]) is not None:
                 callees[self.entries[parent]].append(entry)
         return requests
@@ -229,10 +234,24 @@ class TraceRequests:
         operations = self._operations[entry]
         is_named = self._spans[entry].is_server and len(operations) == 1
         naming = operations[0] if is_named else entry
-        name = roles.operation_name(self._spans[naming].name)
+        name = self._own_name(members if naming == entry else [naming])
         outcome, deciding = self._outcome(entry, naming, members)
         operation = OUTSIDE_REQUESTS if work is Work.BACKGROUND else name
         return Request(work, operation, outcome, naming, deciding)
+
+    def _own_name(self, members: Sequence[int]) -> str:
+        """Return the name of the first span, or else the last route of the others."""
+        span = self._spans[members[0]]
+        name = roles.operation_name(span.name)
+        method = routes.method_of(span.attributes)
+        if not (span.is_server and method and routes.lacks_route(name)):
+            return name
+        routed = [self._spans[at] for at in members[1:] if self._spans[at].route]
+        rejection = roles.rejection(span.attributes, has_error_status=span.is_failed)
+        if not routed or rejection == routes.UNMATCHED:
+            return name
+        last = max(routed, key=lambda each: each.timed.start_ns)
+        return routes.routed_name(method, last.route)
 
     def _outcome(
         self, entry: int, naming: int, members: Sequence[int]
@@ -318,23 +337,31 @@ class TraceRequests:
             parent = self.parents[index]
         return self._roles[index] is Role.RESOLVER
 
-    def _passes_on_failure(
-        self, requests: Mapping[int, Request], members: Sequence[int], callee: int
-    ) -> bool:
-        """Return whether a proxy forwarded a failure that the status of its response hides."""
-        entry = members[0]
+    def _is_proxy(self, members: Sequence[int], of_callee: Sequence[int]) -> bool:
+        """Return whether a request did nothing but forward to its only callee, given the spans of both."""
         return (
-            requests[callee].outcome is Outcome.FAILED
-            and requests[callee].deciding != callee
-            and requests[entry].outcome is Outcome.SUCCEEDED
-            and self._spans[entry].is_server
+            self._spans[members[0]].is_server
             and not any(self._depths[each] for each in members)
             and sum(_is_call(self._spans[each]) for each in members) <= 1
-            and roles.may_forward(
-                requests[entry].operation,
-                roles.operation_name(self._spans[callee].name),
-            )
+            and routes.may_forward(self._own_name(members), self._own_name(of_callee))
         )
+
+    def _pass_on(self, requests: dict[int, Request], entry: int, callee: int) -> None:
+        """Give a proxy's request the route of its callee, and a failure that the response hides."""
+        proxy, served = requests[entry], requests[callee]
+        is_hidden = served.outcome is Outcome.FAILED and served.deciding != callee
+        if is_hidden and proxy.outcome is Outcome.SUCCEEDED:
+            proxy = proxy._replace(outcome=Outcome.FAILED, deciding=served.deciding)
+        outer, inner = (
+            routes.method_of(self._spans[each].attributes) for each in (entry, callee)
+        )
+        are_served = proxy.work is served.work is Work.SERVED
+        if are_served and self._spans[callee].is_server and outer and outer == inner:
+            requests[callee] = served._replace(is_forwarded=True)
+            is_named = not routes.lacks_route(served.operation)
+            if is_named and routes.lacks_route(proxy.operation):
+                proxy = proxy._replace(operation=served.operation)
+        requests[entry] = proxy
 
 
 def is_abandoned(server: AnalysedSpan, operation: AnalysedSpan) -> bool:

@@ -144,9 +144,3 @@ def is_health_check(operation: str) -> bool:
     if match is None or _PARAMETER.match(operation, match.end()):
         return False
     return not _OWNER.search(operation, 0, match.start())
-
-
-def may_forward(caller: str, callee: str) -> bool:
-    """Return whether the name of a request has no route, or only a prefix of its callee's."""
-    prefix = caller.partition("/")[2].rstrip("*/")
-    return callee.partition("/")[2].startswith(prefix)

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple, Self
 
 from zerostate._base.redaction.messages import without_secrets
-from zerostate.trace_analysis.reading import roles
+from zerostate.trace_analysis.reading import roles, routes
 from zerostate.trace_analysis.reading.call_peers import Peer
 from zerostate.trace_analysis.reading.call_status import Fault, http_status, status_of
 from zerostate.trace_analysis.reading.calls import CallKind, call_of, queue_of
@@ -63,6 +63,9 @@ class Shape(NamedTuple):
         recorded_name: The name in OTLP with folded ids, if `name` is another.
         is_implied_failure: Whether the span has failed without an error status.
         is_rows: Whether it iterates over the result of the preceding statement.
+        method: The HTTP method.
+        route: The `specific_route` of a server span or an internal span.
+        has_borrowed_name: Whether `name` comes from another span; see `RequestColumns.named`.
     """
 
     name: str
@@ -94,6 +97,9 @@ class Shape(NamedTuple):
     cursor: Cursor = Cursor.NONE
     is_rows: bool = False
     is_handler: bool = False
+    method: str = ""
+    route: str = ""
+    has_borrowed_name: bool = False
 
     @classmethod
     def of(
@@ -152,6 +158,8 @@ class Shape(NamedTuple):
             and roles.expects_result(attributes),
             is_handler=is_handler,
             ending=ending_of(span),
+            method=routes.method_of(attributes),
+            route=routes.specific_route(attributes) if kind <= Kind.SERVER else "",
         )
         if scope.startswith(keys.NETWORK_SCOPE):
             facts = (first_of(attributes, (key,)) for key in keys.NETWORK_KEYS.values())

@@ -242,6 +242,14 @@ test("totalOf weights error ratios by calls, and takes the highest p95", () => {
   });
 });
 
+test("totalOf counts a request through a proxy once", () => {
+  const proxy = { calls: 100, errors: 20, callsPerSecond: 2, p95: 9 };
+  const forwarded = { calls: 90, errors: 10, callsPerSecond: 1.5 };
+  const backend = { calls: 190, errors: 10, callsPerSecond: 3.5, p95: 8, forwarded };
+  const { calls, callsPerSecond, errorRatio } = totalOf([proxy, backend]);
+  assert.deepEqual([calls, callsPerSecond, errorRatio], [200, 4, 0.1]);
+});
+
 test("byUrgency sorts by errors, then by calls", () => {
   const services = [
     { service: "idle", errors: 0, calls: 1 },

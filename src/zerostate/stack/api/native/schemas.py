@@ -45,6 +45,7 @@ class VersionRow(Figures):
 
 class Point(RedMetrics):
     start: int
+    forwarded: NotRequired[RedMetrics]
 
 
 class SlowestSpan(TypedDict):
@@ -69,6 +70,7 @@ class ServiceRow(Figures):
     rootOperations: NotRequired[list[str]]
     background: NotRequired[Figures]
     healthChecks: NotRequired[Figures]
+    forwarded: NotRequired[RedMetrics]
     condition: NotRequired[str]
     points: NotRequired[list[Point]]
 

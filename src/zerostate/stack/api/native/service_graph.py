@@ -12,6 +12,7 @@ from zerostate.clock import Clock
 from zerostate.stack.api.native.operations import (
     RedQuery,
     Selection,
+    aggregate_red_fields,
     by_service,
     in_environment,
     mark_incomplete,
@@ -25,6 +26,7 @@ from zerostate.stack.api.native.operations import (
 from zerostate.stack.api.native.schemas import (
     Edge,
     EdgeKind,
+    RedMetrics,
     ServiceGraph,
     ServiceRow,
     Services,
@@ -32,7 +34,7 @@ from zerostate.stack.api.native.schemas import (
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.derived.request_counts import View
-from zerostate.stack.requests.figures import Outcomes, RequestFigures
+from zerostate.stack.requests.figures import Outcomes, RequestFigures, RequestMetrics
 from zerostate.stack.requests.stored import StoredRequests
 from zerostate.stack.selection.call_queries import call_queries, edge_condition
 from zerostate.stack.selection.request_queries import Scope
@@ -189,6 +191,15 @@ def _service(
         fields["rootOperations"] = measured.jobs
     elif measured.work is Work.BACKGROUND:
         fields["background"] = Selection(spans, scope).figures(query)
+    forwarded = [
+        row for row in work.rows if isinstance(row, RequestMetrics) and row.is_forwarded
+    ]
+    if forwarded:
+        fields["forwarded"] = aggregate_red_fields(forwarded, query.seconds())
     if query.step_minutes:
         fields["points"] = points_of(work.rows, query)
+        points = {each["start"]: each for each in fields["points"]}
+        for part in points_of(forwarded, query):
+            figures_of_part = {k: value for k, value in part.items() if k != "start"}
+            points[part["start"]]["forwarded"] = cast("RedMetrics", figures_of_part)
     return fields

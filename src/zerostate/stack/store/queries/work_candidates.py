@@ -40,7 +40,7 @@ from zerostate.stack.traceql.syntax import (
 )
 from zerostate.stack.traceql.tree import join
 from zerostate.trace_analysis.reading.columns.spans import MARGIN_S, MAX_REQUEST_S
-from zerostate.trace_analysis.reading.named_spans import may_name
+from zerostate.trace_analysis.reading.named_spans import may_name_work
 from zerostate.trace_analysis.reading.requests import OUTSIDE_REQUESTS
 from zerostate.trace_analysis.reading.signs import Sign
 from zerostate.trace_analysis.reading.work import WorkOutcome
@@ -143,7 +143,9 @@ class _Division:
                 continue
             # A very long name exceeds the limits of a query.
             with suppress(QuerySyntaxError):
-                terms = [condition_of(may_name(name)) for name in sorted(need.names)]
+                terms = [
+                    condition_of(may_name_work(name)) for name in sorted(need.names)
+                ]
                 if need.signs:
                     terms.append(self._classes.condition(need.signs))
                 never = Literal(value=False, type=Type.BOOLEAN)

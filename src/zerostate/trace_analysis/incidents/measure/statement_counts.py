@@ -73,7 +73,7 @@ class StatementCounts:
         requests = columns.entries[at]
         calls, entries = spans.rows.take(at), spans.rows.take(requests)
         rows, names = np.zeros(len(at), _ROW), {"": 0}
-        shapes, origins = spans.shapes, spans.origins
+        shapes, origins = columns.named.shapes, spans.origins
         shape, origin = calls["shape"], entries["origin"]
         for name, values, codes in (
             ("environment", (each.environment for each in origins), origin),
@@ -85,7 +85,7 @@ class StatementCounts:
             (
                 "endpoint",
                 (each.name for each in shapes),
-                spans.rows["shape"][columns.naming[requests]],
+                columns.named.rows["shape"][columns.naming[requests]],
             ),
         ):
             rows[name] = encode(values, names)[codes]

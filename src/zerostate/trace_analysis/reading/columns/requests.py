@@ -3,11 +3,13 @@
 `reading.requests` defines the same rules for a single trace.
 """
 
+from collections.abc import Callable
 from functools import cached_property
 from typing import Final, final
 
 import numpy as np
 
+from zerostate.trace_analysis.reading import routes
 from zerostate.trace_analysis.reading.columns.arrays import combine, encode
 from zerostate.trace_analysis.reading.columns.spans import (
     Array,
@@ -23,7 +25,8 @@ from zerostate.trace_analysis.reading.requests import (
     Outcome,
     Work,
 )
-from zerostate.trace_analysis.reading.roles import Role, may_forward
+from zerostate.trace_analysis.reading.roles import Role
+from zerostate.trace_analysis.reading.shape import Shape
 from zerostate.trace_analysis.reading.span_kind import Kind
 from zerostate.trace_analysis.reading.standard_form import Ending
 from zerostate.trace_analysis.reading.tables.conventions import MIN_WAIT_S
@@ -46,6 +49,8 @@ class RequestColumns:
         entries: The index of the span at which its work entered the service.
         work: Like `outcome`, `naming` and `deciding`, a field of `Request` for entry spans.
         is_abandoned: Whether it is an operation for which its request stopped waiting.
+        is_forwarded: The field of `Request`.
+        named: The spans, in which a request without a route has the name of the one that served it.
         is_withdrawn: Whether it belongs to a request whose caller left without waiting.
     """
 
@@ -74,7 +79,11 @@ class RequestColumns:
         self.outcome: Final = np.full(len(self._index), Outcome.SUCCEEDED)
         self.deciding: Final = self._index.copy()
         self._decide()
-        self._pass_on_failures()
+        routed = self._with_inner_routes()
+        proxied = self._proxied(routed)
+        self._pass_on_failures(proxied)
+        self.is_forwarded: Final = self._forwarded(proxied)
+        self.named: Final = self._with_forwarded_routes(routed)
 
     @cached_property
     def is_excused(self) -> Array:
@@ -98,7 +107,7 @@ class RequestColumns:
 
     def refined(self) -> Spans:
         """Return the spans with the name and the outcome of each request on its entry span."""
-        spans = self._spans
+        spans = self.named
         if self.is_excused.any():
             spans = spans._replace(rows=spans.rows.copy())
             spans.rows["failed"][self.is_excused] = False
@@ -327,26 +336,117 @@ class RequestColumns:
         self.outcome[entries] = Outcome.FAILED
         self.deciding[entries] = at[firsts]
 
-    def _pass_on_failures(self) -> None:
-        at = np.flatnonzero(
-            (self.outcome == Outcome.FAILED) & (self.deciding != self._index)
+    def _with_inner_routes(self) -> Spans:
+        """Name the requests that lack a route after the last one that their spans have."""
+        spans = self._spans
+        is_open = [
+            each.kind == Kind.SERVER
+            and bool(each.method)
+            and each.rejection != routes.UNMATCHED
+            and routes.lacks_route(each.name)
+            for each in spans.shapes
+        ]
+        if not any(is_open):
+            return spans
+        codes = spans.rows["shape"]
+        at = np.flatnonzero(spans.column("route", bool) & ~self.is_entry)[::-1]
+        at = at[np.array(is_open)[codes[self.entries[at]]]]
+        entries, lasts = np.unique(self.entries[at], return_index=True)
+        return _renamed(
+            spans,
+            entries,
+            at[lasts],
+            lambda own, inner: routes.routed_name(own.method, inner.route),
         )
+
+    def _callers(self, at: Array) -> Array:
+        return np.asarray(self.entries[self.parents[at]])
+
+    def _proxied(self, spans: Spans) -> Array:
+        """Return the indexes of the requests whose caller did nothing but forward to them."""
+        at = np.flatnonzero(self.is_entry & self.has_parent)
         if not len(at):
-            return
-        callers = self.entries[self.parents]
+            return at
         may_be_proxy = (
             self._is_server
-            & (self.outcome == Outcome.SUCCEEDED)
-            & (self._count(callers[self.is_entry & self.has_parent]) == 1)
+            & (self._count(self._callers(at)) == 1)
             & (self._count(self.entries[self._is_operation]) == 0)
             & (self._count(self.entries[self._kind == Kind.CLIENT]) <= 1)
         )
-        names = self._spans.column("name", object)
-        while len(at := at[self.has_parent[at] & may_be_proxy[callers[at]]]):
-            at = at[list(map(may_forward, names[callers[at]], names[at]))]
-            self.outcome[callers[at]] = Outcome.FAILED
-            self.deciding[callers[at]] = self.deciding[at]
-            at = callers[at]
+        at = at[may_be_proxy[self._callers(at)]]
+        outer, inner = (spans.rows["shape"][each] for each in (self._callers(at), at))
+        examples, groups = combine(outer, inner)
+        forwards = [
+            routes.may_forward(spans.shapes[outer[e]].name, spans.shapes[inner[e]].name)
+            for e in examples.tolist()
+        ]
+        return np.asarray(at[np.array(forwards, bool)[groups]])
+
+    def _pass_on_failures(self, proxied: Array) -> None:
+        while True:
+            is_hidden = (self.outcome[proxied] == Outcome.FAILED) & (
+                self.deciding[proxied] != proxied
+            )
+            at = proxied[is_hidden]
+            at = at[self.outcome[self._callers(at)] == Outcome.SUCCEEDED]
+            if not len(at):
+                return
+            self.outcome[self._callers(at)] = Outcome.FAILED
+            self.deciding[self._callers(at)] = self.deciding[at]
+
+    def _forwarded(self, proxied: Array) -> Array:
+        is_forwarded = np.zeros(len(self._index), bool)
+        if len(proxied):
+            methods = encode((each.method for each in self._spans.shapes), {"": 0})
+            callers = self._callers(proxied)
+            outer, inner = methods[
+                self._spans.rows["shape"][np.stack([callers, proxied])]
+            ]
+            is_forwarded[proxied] = (
+                self._is_server[proxied]
+                & (self.work[proxied] == Work.SERVED)
+                & (self.work[callers] == Work.SERVED)
+                & (outer == inner)
+                & (outer != 0)
+            )
+        return is_forwarded
+
+    def _with_forwarded_routes(self, spans: Spans) -> Spans:
+        """Name the requests of proxies that lack a route after the requests that they forwarded."""
+        at = np.flatnonzero(self.is_forwarded)
+        while len(at):
+            lacks_route = np.array([routes.lacks_route(e.name) for e in spans.shapes])
+            codes = spans.rows["shape"]
+            at = at[~lacks_route[codes[self.naming[at]]]]
+            at = at[lacks_route[codes[self._callers(at)]]]
+            proxies = self._callers(at)
+            spans = _renamed(spans, proxies, self.naming[at], lambda _, e: e.name)
+            at = proxies[self.is_forwarded[proxies]]
+        return spans
+
+
+def _renamed(
+    spans: Spans, at: Array, sources: Array, name_of: Callable[[Shape, Shape], str]
+) -> Spans:
+    """Give the spans `at` the names that follow from their shapes and those of their `sources`."""
+    if not len(at):
+        return spans
+    rows = spans.rows.copy()
+    examples, groups = combine(rows["shape"][at], rows["shape"][sources])
+    shapes = list(spans.shapes)
+    for example in examples.tolist():
+        own = shapes[rows["shape"][at[example]]]
+        name = name_of(own, shapes[rows["shape"][sources[example]]])
+        shapes.append(
+            own._replace(
+                name=name,
+                text=name,
+                recorded_name=own.recorded_name or own.name,
+                has_borrowed_name=True,
+            )
+        )
+    rows["shape"][at] = len(spans.shapes) + groups
+    return spans._replace(rows=rows, shapes=shapes)
 
 
 def _is_root(rows: Array) -> Array:

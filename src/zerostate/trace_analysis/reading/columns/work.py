@@ -40,8 +40,8 @@ class WorkColumns:
     """
 
     def __init__(self, spans: Spans) -> None:
-        self.spans: Final = spans.detached()
-        self._requests = RequestColumns(self.spans)
+        self._requests = RequestColumns(spans.detached())
+        self.spans: Final = self._requests.named
 
     @cached_property
     def kinds(self) -> Labels:

@@ -20,12 +20,13 @@ const MIN_MISSING_FAILURES = 5;
 
 /**
  * Add up the figures of several services. Percentiles cannot be added, so `p95` is the highest.
+ * A request that a proxy forwarded counts only at the proxy, which has the response that the user got.
  *
- * @param {RedMetrics[]} parts
+ * @param {(RedMetrics & {forwarded?: RedMetrics})[]} parts
  */
 export function totalOf(parts) {
   const sum = (/** @type {"calls" | "errors" | "rejected" | "callsPerSecond"} */ key) =>
-    parts.reduce((total, part) => total + (part[key] ?? 0), 0);
+    parts.reduce((total, part) => total + (part[key] ?? 0) - (part.forwarded?.[key] ?? 0), 0);
   const calls = sum("calls");
   return {
     calls,
@@ -94,7 +95,8 @@ export function stoppedServices(incidents, current) {
  * @param {Incident[]} incidents
  */
 function continuingFailures(row, incidents) {
-  const { errors, errorRatio } = row.spans ?? row;
+  const { calls, errorRatio } = totalOf([row.spans ?? row]);
+  const errors = Math.round(calls * errorRatio);
   if (!row.points) return errors;
   const recoveriesUs = incidents
     .filter(({ status }) => status === "recovered")
@@ -103,7 +105,7 @@ function continuingFailures(row, incidents) {
     )
     .map(({ endTimeUnixNano }) => Number(endTimeUnixNano) / 1000);
   const since = row.points.filter(({ start }) => recoveriesUs.every((atUs) => start >= atUs));
-  const clean = since.slice(since.findLastIndex((point) => point.errors) + 1);
+  const clean = since.slice(since.findLastIndex((point) => totalOf([point]).errorRatio) + 1);
   if (totalOf(clean).calls * errorRatio >= MIN_MISSING_FAILURES) return 0;
   return since.length < row.points.length
     ? totalOf(since).errorRatio * totalOf(row.points).calls

@@ -132,7 +132,7 @@ export function drawTimeline(page, { steps, services, current, incomplete }, fou
     h(
       "p",
       { class: "hint" },
-      `All services${services.some(({ healthChecks }) => healthChecks) ? ", without health checks" : ""}. Figures cover ${scope}; the p95 is the slowest service's. Shaded periods are incidents (red for failures, rejections and outages), and dashed lines are deployments. Drag to select a range.`,
+      `All services${services.some(({ healthChecks }) => healthChecks) ? ", without health checks" : ""}${services.some(({ forwarded }) => forwarded) ? "; a request through a proxy counts once" : ""}. Figures cover ${scope}; the p95 is the slowest service's. Shaded periods are incidents (red for failures, rejections and outages), and dashed lines are deployments. Drag to select a range.`,
     ),
     ...(incomplete ? [h("p", { class: "hint" }, INCOMPLETE_HINT)] : []),
     deploymentCommits(found),
