@@ -57,7 +57,8 @@ class AnalysedTrace(NamedTuple):
                 is_client,
                 span.name,
             )
-            return AnalysedSpan.of(timed, names[services[key]], facts_of(row))
+            links = tuple(e.span_id for e in span.links if e.trace_id == span.trace_id)
+            return AnalysedSpan.of(timed, names[services[key]], facts_of(row), links)
 
         tree = SpanTree(list(map(analysed, rows)))
         return cls(rows, [services[id(row.origin)] for row in rows], tree)

@@ -52,6 +52,16 @@ class CallKind(Enum):
     """A client span without any known attribute, which is identified by its name."""
 
 
+class StatementText(Enum):
+    """Whether a span has the text of a statement."""
+
+    NO_QUERY = auto()
+    MISSING = auto()
+    RECORDED = auto()
+    PREPARED = auto()
+    """It has the text, and is no execution if another call links to it."""
+
+
 @dataclass(frozen=True, slots=True)
 class Call:
     """An outgoing call.
@@ -120,6 +130,17 @@ def call_of(
             return Call(CallKind.CONNECTION, name)
     call = _query(name, attributes, is_client=is_client) or _ai_call(attributes)
     return call or (_client_call(name, attributes) if is_client else None)
+
+
+def statement_text(
+    call: Call | None, name: str, attributes: Mapping[str, object]
+) -> StatementText:
+    if call is None or call.kind is not CallKind.QUERY:
+        return StatementText.NO_QUERY
+    if not first_text(attributes, *keys.STATEMENT):
+        return StatementText.MISSING
+    is_prepared = re.search(keys.PREPARATION_NAMES, name)
+    return StatementText.PREPARED if is_prepared else StatementText.RECORDED
 
 
 def is_driver_step(name: str) -> bool:

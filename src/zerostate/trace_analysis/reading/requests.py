@@ -70,9 +70,17 @@ class AnalysedSpan:
     ending: Ending = Ending.UNKNOWN
     route: str = ""
     """The `specific_route` of a server span or an internal span."""
+    links: tuple[Hashable, ...] = ()
+    """The ids of the spans of its trace to which it links."""
 
     @classmethod
-    def of(cls, timed: TimedSpan, service: str, sent: SpanFacts) -> Self:
+    def of(
+        cls,
+        timed: TimedSpan,
+        service: str,
+        sent: SpanFacts,
+        links: tuple[Hashable, ...] = (),
+    ) -> Self:
         """Read a span in its standard form."""
         sent = sent._replace(is_root=timed.is_root, duration_ns=timed.duration_ns)
         span = standard_form(sent)
@@ -87,6 +95,7 @@ class AnalysedSpan:
             is_failed=span.error is not None,
             scope=span.scope,
             ending=ending_of(span),
+            links=links,
             route=routes.specific_route(span.attributes)
             if span.kind <= Kind.SERVER
             else "",

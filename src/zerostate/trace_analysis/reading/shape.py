@@ -8,7 +8,13 @@ from zerostate._base.redaction.messages import without_secrets
 from zerostate.trace_analysis.reading import roles, routes
 from zerostate.trace_analysis.reading.call_peers import Peer
 from zerostate.trace_analysis.reading.call_status import Fault, http_status, status_of
-from zerostate.trace_analysis.reading.calls import CallKind, call_of, queue_of
+from zerostate.trace_analysis.reading.calls import (
+    CallKind,
+    StatementText,
+    call_of,
+    queue_of,
+    statement_text,
+)
 from zerostate.trace_analysis.reading.roles import Role
 from zerostate.trace_analysis.reading.source_lines import frame_of
 from zerostate.trace_analysis.reading.span_kind import Kind
@@ -100,6 +106,7 @@ class Shape(NamedTuple):
     method: str = ""
     route: str = ""
     has_borrowed_name: bool = False
+    statement_text: StatementText = StatementText.NO_QUERY
 
     @classmethod
     def of(
@@ -190,6 +197,7 @@ class Shape(NamedTuple):
                 statement=statement.fingerprint,
                 tables=statement.tables,
                 location=location,
+                statement_text=statement_text(call, name, attributes),
             )
         peer = Peer.of(attributes)
         fallback = call.template * (call.kind in (CallKind.MODEL, CallKind.MESSAGING))

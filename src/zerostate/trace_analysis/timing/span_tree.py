@@ -14,6 +14,7 @@ from zerostate.trace_analysis.reading.calls import (
     call_of,
     duplicate_calls,
 )
+from zerostate.trace_analysis.reading.linked_statements import with_linked_statements
 from zerostate.trace_analysis.reading.requests import AnalysedSpan, TraceRequests, Work
 from zerostate.trace_analysis.reading.statements.statement import Cursor
 from zerostate.trace_analysis.reading.timed_spans import parents_first
@@ -40,6 +41,7 @@ class SpanTree:
     """
 
     def __init__(self, spans: Sequence[AnalysedSpan]) -> None:
+        spans, self._preparations = with_linked_statements(spans)
         self.spans = spans
         self.parents = parents_first([span.timed for span in spans])
         self.requests = TraceRequests(spans)
@@ -75,7 +77,11 @@ class SpanTree:
             outer = None if self.entries[index] == index else enclosing.get(parent)
             enclosing[index] = outer
             call = call_of(span.name, span.attributes, is_client=span.timed.is_client)
-            if call is None or call.kind is CallKind.ROWS:
+            if (
+                call is None
+                or call.kind is CallKind.ROWS
+                or index in self._preparations
+            ):
                 continue
             if call.kind in (CallKind.MODEL, CallKind.TOOL, CallKind.CONNECTION):
                 steps[index] = call

@@ -19,6 +19,9 @@ from zerostate.trace_analysis.reading.columns.arrays import (
     largest_of,
     union_lengths,
 )
+from zerostate.trace_analysis.reading.columns.linked_statements import (
+    with_linked_statements,
+)
 from zerostate.trace_analysis.reading.columns.requests import RequestColumns
 from zerostate.trace_analysis.reading.columns.spans import (
     MAX_DEPTH,
@@ -70,7 +73,7 @@ class _Forest:
     """Spans as arrays. A span without a parent is its own parent."""
 
     def __init__(self, spans: Spans) -> None:
-        self.requests = RequestColumns(spans)
+        self.requests = RequestColumns(with_linked_statements(spans))
         self.spans = self.requests.refined()
         self.rows = self.spans.rows
         self.parent = self.requests.parents

@@ -71,9 +71,10 @@ class StatementCounts:
         at, times_s, columns = queries_of(spans)
         at, times_s = at[is_counted[at]], times_s[is_counted[at]]
         requests = columns.entries[at]
+        spans = columns.named
         calls, entries = spans.rows.take(at), spans.rows.take(requests)
         rows, names = np.zeros(len(at), _ROW), {"": 0}
-        shapes, origins = columns.named.shapes, spans.origins
+        shapes, origins = spans.shapes, spans.origins
         shape, origin = calls["shape"], entries["origin"]
         for name, values, codes in (
             ("environment", (each.environment for each in origins), origin),
@@ -85,7 +86,7 @@ class StatementCounts:
             (
                 "endpoint",
                 (each.name for each in shapes),
-                columns.named.rows["shape"][columns.naming[requests]],
+                spans.rows["shape"][columns.naming[requests]],
             ),
         ):
             rows[name] = encode(values, names)[codes]

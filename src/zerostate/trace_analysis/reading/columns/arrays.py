@@ -1,11 +1,12 @@
 """Operations on groups of rows in NumPy arrays."""
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from typing import Final, TypeVar
 
 import numpy as np
 
-from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.columns.spans import Array, Spans
+from zerostate.trace_analysis.reading.shape import Shape
 
 _DENSE_RATIO: Final = 8
 """Up to this many possible keys per row, counting them is faster than sorting."""
@@ -52,3 +53,18 @@ def largest_of(groups: Array, *values: Array) -> Array:
     """Return the index of the largest row of each group; the last of `values` decides first."""
     order = np.lexsort((*values, groups))
     return order.compress(np.diff(groups[order], append=-1) != 0)
+
+
+def reshaped(
+    spans: Spans, at: Array, sources: Array, merge: Callable[[Shape, Shape], Shape]
+) -> Spans:
+    """Give the spans `at` the shapes that follow from their own and those of their `sources`."""
+    if not len(at):
+        return spans
+    rows = spans.rows.copy()
+    own, other = rows["shape"][at], rows["shape"][sources]
+    examples, groups = combine(own, other)
+    shapes = spans.shapes
+    added = [merge(shapes[own[e]], shapes[other[e]]) for e in examples.tolist()]
+    rows["shape"][at] = len(shapes) + groups
+    return spans._replace(rows=rows, shapes=[*shapes, *added])

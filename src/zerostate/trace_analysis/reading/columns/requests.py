@@ -3,14 +3,13 @@
 `reading.requests` defines the same rules for a single trace.
 """
 
-from collections.abc import Callable
 from functools import cached_property
 from typing import Final, final
 
 import numpy as np
 
 from zerostate.trace_analysis.reading import routes
-from zerostate.trace_analysis.reading.columns.arrays import combine, encode
+from zerostate.trace_analysis.reading.columns.arrays import combine, encode, reshaped
 from zerostate.trace_analysis.reading.columns.spans import (
     Array,
     Spans,
@@ -352,11 +351,13 @@ class RequestColumns:
         at = np.flatnonzero(spans.column("route", bool) & ~self.is_entry)[::-1]
         at = at[np.array(is_open)[codes[self.entries[at]]]]
         entries, lasts = np.unique(self.entries[at], return_index=True)
-        return _renamed(
+        return reshaped(
             spans,
             entries,
             at[lasts],
-            lambda own, inner: routes.routed_name(own.method, inner.route),
+            lambda own, inner: _renamed(
+                own, routes.routed_name(own.method, inner.route)
+            ),
         )
 
     def _callers(self, at: Array) -> Array:
@@ -420,33 +421,21 @@ class RequestColumns:
             at = at[~lacks_route[codes[self.naming[at]]]]
             at = at[lacks_route[codes[self._callers(at)]]]
             proxies = self._callers(at)
-            spans = _renamed(spans, proxies, self.naming[at], lambda _, e: e.name)
+            spans = reshaped(
+                spans,
+                proxies,
+                self.naming[at],
+                lambda own, served: _renamed(own, served.name),
+            )
             at = proxies[self.is_forwarded[proxies]]
         return spans
 
 
-def _renamed(
-    spans: Spans, at: Array, sources: Array, name_of: Callable[[Shape, Shape], str]
-) -> Spans:
-    """Give the spans `at` the names that follow from their shapes and those of their `sources`."""
-    if not len(at):
-        return spans
-    rows = spans.rows.copy()
-    examples, groups = combine(rows["shape"][at], rows["shape"][sources])
-    shapes = list(spans.shapes)
-    for example in examples.tolist():
-        own = shapes[rows["shape"][at[example]]]
-        name = name_of(own, shapes[rows["shape"][sources[example]]])
-        shapes.append(
-            own._replace(
-                name=name,
-                text=name,
-                recorded_name=own.recorded_name or own.name,
-                has_borrowed_name=True,
-            )
-        )
-    rows["shape"][at] = len(spans.shapes) + groups
-    return spans._replace(rows=rows, shapes=shapes)
+def _renamed(shape: Shape, name: str) -> Shape:
+    recorded_name = shape.recorded_name or shape.name
+    return shape._replace(
+        name=name, text=name, recorded_name=recorded_name, has_borrowed_name=True
+    )
 
 
 def _is_root(rows: Array) -> Array:

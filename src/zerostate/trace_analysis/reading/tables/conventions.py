@@ -101,8 +101,11 @@ CURSOR_READ: Final = "GETMORE"
 ENDLESS_CURSORS: Final = r"""\$changeStream|["']tailable["']"""
 """MongoDB reads further results of a query and the events of a stream with the same command."""
 
-ROW_NAMES: Final = r"^(?:sql\.rows|result-set|generated-keys)$"
+ROW_NAMES: Final = r"^(?:sql\.rows|result-set|generated-keys|PDOStatement::fetchAll)$"
 """The names of spans that iterate over the result of the preceding statement."""
+
+PREPARATION_NAMES: Final = r"(?i)prepare"
+"""Finds the spans that record a statement, but leave its execution to the calls that link to them."""
 
 CONNECTION_NAMES: Final = (
     r"(?i)^(?:connect(?: \S+)?"  # SQLAlchemy, ioredis, otelpgx, Npgsql
