@@ -51,6 +51,12 @@ _MISSING_COLUMN: Final = re.compile(
 _APPENDED_VALUE: Final = re.compile(r"( [^ :]+): .*")
 """The text after a phrase and a colon, as in ``unknown user: ann``."""
 
+_LATER_KEYS: Final = frozenset((*DB_SYSTEM, *CALLEE_KEYS)) - {
+    *("db.system.name", "db.system", "service.peer.name", "peer.service"),
+    *("server.address", "net.peer.name"),
+}
+"""The attributes that are part of an id, but that the releases up to 0.7.0 did not read."""
+
 
 class Identity(NamedTuple):
     """The id of a group, and whether it is independent of the error's message."""
@@ -90,7 +96,7 @@ def id_of_0_7(cause: TraceError, exception: Mapping[str, AnyValue]) -> str:
     stacktrace = "" if cause.caller else stacktrace
     root = root_cause(kind, message, stacktrace, rules=Rules.RELEASE_0_7)
     origin = cause.origin | {"message": (cause.unnamed or cause.origin)["message"]}
-    return identity(cause._replace(origin=origin), root).group_id
+    return identity(_with_released_keys(cause)._replace(origin=origin), root).group_id
 
 
 def former_ids(cause: TraceError, exception: Mapping[str, AnyValue]) -> tuple[str, ...]:
@@ -121,7 +127,15 @@ def _released_root(kind: str, message: str, stacktrace: str) -> RootCause:
     )
 
 
+def _with_released_keys(cause: TraceError) -> TraceError:
+    span = cause.row.span
+    attributes = tuple(each for each in span.attributes if each[0] not in _LATER_KEYS)
+    row = replace(cause.row, span=replace(span, attributes=attributes))
+    return cause._replace(row=row)
+
+
 def _as_released(cause: TraceError) -> TraceError:
+    cause = _with_released_keys(cause)
     span = cause.row.span
     status = replace(span.status, message=_released_message(span.status.message))
     row = replace(cause.row, span=replace(span, status=status))

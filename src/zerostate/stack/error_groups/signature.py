@@ -37,7 +37,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     root_cause,
 )
 from zerostate.trace_analysis.reading.call_status import http_status
-from zerostate.trace_analysis.reading.error_records import is_error_event
+from zerostate.trace_analysis.reading.error_records import exception_in, is_error_event
 from zerostate.trace_analysis.reading.identities import is_identity
 from zerostate.trace_analysis.reading.named_spans import renamed_to
 from zerostate.trace_analysis.reading.query_text import any_of, field_of, quoted
@@ -108,7 +108,7 @@ class Signature(NamedTuple):
             events = [dict(cause.exception)]  # from a log record
         if not events:
             terms.append('!(event:name = "exception")')
-            if exception_events(cause.row.span):
+            if exception_events(cause.row.span) and not exception_in(attributes):
                 errors = (e for e in span.events if is_error_event(dict(e.attributes)))
                 field, message = "event:name", next(errors).name
         else:
@@ -239,7 +239,9 @@ class Failure(NamedTuple):
         group_id, ignores_message = identity(cause, root)
         literal = cause.literal or cause
         older = former_ids(literal, _exception_of(literal))
-        released = dict.fromkeys((id_of_0_7(cause, _exception_of(cause)), *older))
+        # Release 0.7.0 did not read an exception from attributes.
+        newer = literal if exception_in(dict(span.attributes)) else cause
+        released = dict.fromkeys((id_of_0_7(newer, _exception_of(newer)), *older))
         return cls(
             group_id=group_id,
             former_ids=tuple(each for each in released if each != group_id),

@@ -25,15 +25,20 @@ _HAS_METHOD: Final = has_any(*keys.HTTP_METHOD, *keys.RPC_METHOD, METHOD_KEY)
 _PROCESSES: Final = any_of(
     matches(field_of(key), keys.PROCESSING) for key in keys.MESSAGING_OPERATION
 )
+_MARKS_STATEMENT: Final = [
+    matches(field_of(key), value) for key, value in keys.MARKED_STATEMENTS.values()
+]
 
 REFUTATIONS: Final = {
     GapKind.SERVER_SPANS: f"(kind = server || kind = consumer || (kind = client && {_PROCESSES}))",
     GapKind.STATUSES: f"kind != client && {has_any(*keys.HTTP_STATUS, *STATUS_SPELLINGS)}",
     GapKind.ROUTES: f"kind != client && {_HAS_ROUTE}",
     GapKind.QUERIES: has_any(*keys.DB_SYSTEM, *keys.STATEMENT),
-    GapKind.STATEMENTS: has_any(*keys.STATEMENT),
+    GapKind.STATEMENTS: any_of([has_any(*keys.STATEMENT), *_MARKS_STATEMENT]),
     GapKind.ADDRESSES: f"{has_any(*keys.DB_SYSTEM)} && {has_any(*ADDRESS_KEYS)}",
-    GapKind.STACK_TRACES: f"event.{keys.EXCEPTION[2]} != nil",
+    GapKind.STACK_TRACES: any_of(
+        [f"event.{keys.EXCEPTION[2]} != nil", has_any(*keys.STACK_ATTRIBUTES)]
+    ),
     GapKind.CALLS: f"kind = client && {_HAS_METHOD}",
     **{
         kind: any_of(f"resource.{name} != nil" for name in names)

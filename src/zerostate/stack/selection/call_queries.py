@@ -126,9 +126,13 @@ def _peer_condition(peer: str, *, is_database: bool) -> str:
         terms.append(any_of(_any_key(PEER_KEYS["database"], "=", v) for v in values))
     if address and (parts := _ADDRESS.fullmatch(address)):
         hosts = *PEER_KEYS["host"], *PEER_KEYS["ip"]
+        ports = PEER_KEYS["port"]
+        if is_database:
+            hosts += PEER_KEYS["database_host"]
+            ports += PEER_KEYS["database_port"]
         at_host = _any_key(hosts, "=~", quoted(f"(?i){escaped(parts[1])}"))
         if parts[2]:
-            at_host = f"({at_host} && {_any_key(PEER_KEYS['port'], '=', parts[2])})"
+            at_host = f"({at_host} && {_any_key(ports, '=', parts[2])})"
         url = f"(?i)[a-z]+://([^/?#]*@)?{escaped(address)}(:80|:443)?([/?#].*)?"
         at_url = _any_key(PEER_KEYS["authority"], "=~", quoted(url))
         terms.append(any_of([at_host, at_url]))

@@ -29,7 +29,11 @@ RESOURCE_KEYS: Final = {
 }
 """The resource attributes of which any one supplies a fact."""
 
-ADDRESS_KEYS: Final = (*keys.PEER_KEYS["host"], *keys.PEER_KEYS["ip"])
+ADDRESS_KEYS: Final = (
+    *keys.PEER_KEYS["host"],
+    *keys.PEER_KEYS["ip"],
+    *keys.PEER_KEYS["database_host"],
+)
 
 _OF_EVERY_SERVER: Final = (GapKind.QUERIES, GapKind.CALLS, GapKind.LOGS, *RESOURCE_KEYS)
 _REMOTE_CALLS: Final = (CallKind.HTTP, CallKind.RPC, CallKind.MODEL)

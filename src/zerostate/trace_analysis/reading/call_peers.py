@@ -23,6 +23,8 @@ class Peer(NamedTuple):
     port: str = ""
     authority: str = ""
     ip: str = ""
+    database_host: str = ""
+    database_port: str = ""
 
     @classmethod
     def of(cls, attributes: Mapping[str, object]) -> "Peer":
@@ -50,6 +52,8 @@ class Peer(NamedTuple):
         # Some clients record the port only after connecting, but always record the URL.
         if self.authority and not (self.host and self.port):
             return _DEFAULT_PORT.sub("", self.authority.lower())
+        if self.is_database and self.database_host and not (self.host or self.ip):
+            return Peer(host=self.database_host, port=self.database_port).name
         host = self.host or self.ip
         # Socket paths and peer ids are case-sensitive.
         if host.startswith("/") or (not self.host and host.isalnum()):

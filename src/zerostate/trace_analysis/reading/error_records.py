@@ -1,14 +1,26 @@
-"""Events and log records at level ERROR, read as the exception that a failed request lacks."""
+"""Attributes, and events and log records at level ERROR, read as the exception that a failed request lacks."""
 
 from collections.abc import Mapping
 
+from zerostate.trace_analysis.reading.call_status import exception_type_of
 from zerostate.trace_analysis.reading.log_messages import message_of
 from zerostate.trace_analysis.reading.tables import conventions as keys
-from zerostate.trace_analysis.reading.tables.conventions import first_of
+from zerostate.trace_analysis.reading.tables.conventions import first_of, first_text
 
 
 def is_error_event(attributes: Mapping[str, object]) -> bool:
     return first_of(attributes, keys.LOG_LEVEL_FIELDS).upper() in keys.ERROR_LEVELS
+
+
+def exception_in(attributes: Mapping[str, object]) -> tuple[tuple[str, str], ...]:
+    """Return the attributes of the exception that those of a span describe, if any."""
+    stack_trace = first_text(attributes, *keys.STACK_ATTRIBUTES)
+    if not stack_trace:
+        return ()
+    type_key, message_key, _ = keys.EXCEPTION
+    kind = first_text(attributes, type_key) or exception_type_of(attributes)
+    message = first_text(attributes, message_key, keys.ERROR_MESSAGE)
+    return tuple(zip(keys.EXCEPTION, (kind, message, stack_trace), strict=True))
 
 
 def exception_of(

@@ -96,6 +96,8 @@ def in_dialect(span: SpanFacts, dialect: table.Dialect | None) -> SpanFacts:
     """Like `standard_form`, for a span whose dialect is known."""
     if dialect:
         span = span._replace(attributes=_translated(span.attributes, dialect))
+    if implied := _implied_attributes(span):
+        span = span._replace(attributes={**implied, **span.attributes})
     if span.kind <= Kind.INTERNAL and _is_request(span, dialect):
         span = span._replace(kind=Kind.SERVER, name=_http_name(span, uses_path=True))
     if span.kind <= Kind.SERVER and (name := _name(span)) != span.name:
@@ -158,6 +160,15 @@ def _translated(
     if http_status(attributes):
         added.pop(keys.HTTP_STATUS[0], None)
     return {**added, **attributes}
+
+
+def _implied_attributes(span: SpanFacts) -> dict[str, object]:
+    """Return the standard attributes that follow from others, whatever the dialect."""
+    implied: dict[str, object] = {}
+    for key, (mark, value) in keys.MARKED_STATEMENTS.items():
+        if span.attributes.get(mark) == value and key in span.attributes:
+            implied[keys.STATEMENT[-1]] = span.attributes[key]
+    return implied
 
 
 def _is_request(span: SpanFacts, dialect: table.Dialect | None) -> bool:

@@ -38,6 +38,7 @@ from zerostate.trace_analysis.reading.tables.conventions import (
     MIN_WAIT_NS,
     PEER_KEYS,
     ROUTE,
+    STACK_ATTRIBUTES,
     STATUS_KEYS,
     URL,
     USER_ID,
@@ -136,7 +137,9 @@ def _hashes(row: StoredSpan) -> list[int]:
         first_text(attributes, *CODE_KEYS),
         first_text(exception, "exception.type") or first_text(attributes, "error.type"),
     )
-    stacktrace = first_text(exception, "exception.stacktrace")
+    stacktrace = first_text(exception, "exception.stacktrace") or first_text(
+        attributes, *STACK_ATTRIBUTES
+    )
     by_frames = (
         by_operation,
         span.duration_ns >= MIN_WAIT_NS,

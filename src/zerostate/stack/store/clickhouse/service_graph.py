@@ -127,6 +127,7 @@ WITH multiIf(kind IN ({_PRODUCER}, {_CONSUMER}) AND topic != '', {_TOPIC},
     concat(peer_service, peer_host, peer_authority, peer_ip) != '', {_HOST}, 0) AS target,
     if(target = {_DATABASE} AND parent_id != 0, cityHash64(parent_id, if(peer_service != '',
         [peer_service], [peer_system, peer_database, peer_port,
+            peer_database_host, peer_database_port,
             lower(if(peer_host != '', peer_host, peer_ip))])), id) AS siblings
 SELECT id, parent_id, kind = {_SERVER} AS is_server,
     concat({_HEADER}, toJSONString([name, namespace, environment]), '\\n', multiIf(

@@ -6,7 +6,11 @@ from typing import cast
 from zerostate.stack.otlp import Attributes, Event, Span, SpanKind, Status, StatusCode
 from zerostate.stack.store.model.records import StoredSpan
 from zerostate.trace_analysis.reading.call_peers import Peer
-from zerostate.trace_analysis.reading.error_records import exception_of, is_error_event
+from zerostate.trace_analysis.reading.error_records import (
+    exception_in,
+    exception_of,
+    is_error_event,
+)
 from zerostate.trace_analysis.reading.standard_form import (
     SpanFacts,
     standard_form,
@@ -39,7 +43,7 @@ def facts_of(row: StoredSpan) -> SpanFacts:
 def standard_span(row: StoredSpan) -> StoredSpan:
     """Return a span in standard form, which is `row` itself if nothing changes.
 
-    If it failed without an exception, its first event at level ERROR becomes one.
+    If it failed without an exception, its attributes or its first event at level ERROR become one.
     """
     sent = facts_of(row)
     facts = _with_callee_address(standard_form(sent))
@@ -54,7 +58,7 @@ def standard_span(row: StoredSpan) -> StoredSpan:
         )
     if facts.error != sent.error:
         span = replace(span, status=Status(facts.error or "", StatusCode.ERROR))
-    if facts.error is not None and (event := _logged_error(span)):
+    if facts.error is not None and (event := _implied_exception(span)):
         span = replace(span, events=(*span.events, event))
     if facts.error is not None and _repeats_exception(span):
         span = replace(span, events=span.events[:-1])
@@ -81,8 +85,12 @@ def _repeats_exception(span: Span) -> bool:
     return is_same and stack_trace in earlier.keys() - last.keys()
 
 
-def _logged_error(span: Span) -> Event | None:
-    if span.status.message or any(e.name == EXCEPTION_EVENT for e in span.events):
+def _implied_exception(span: Span) -> Event | None:
+    if any(event.name == EXCEPTION_EVENT for event in span.events):
+        return None
+    if exception := exception_in(dict(span.attributes)):
+        return Event(span.end_ns, EXCEPTION_EVENT, exception)
+    if span.status.message:
         return None
     for event in span.events:
         if is_error_event(attributes := dict(event.attributes)):

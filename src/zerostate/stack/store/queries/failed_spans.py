@@ -41,6 +41,7 @@ from zerostate.trace_analysis.reading.service_names import (
 )
 from zerostate.trace_analysis.reading.tables.conventions import (
     MIN_WAIT_NS,
+    STACK_ATTRIBUTES,
     URL,
     USER_ID,
 )
@@ -81,6 +82,7 @@ _STORED: Final = (
             *TARGET_KEYS,
             *CODE_KEYS,
             *USER_ID,
+            *STACK_ATTRIBUTES,
             "error.type",
             PEER_NAME,
             STDERR,
@@ -214,6 +216,7 @@ def _own_fields(dialect: Dialect, first: Callable[..., str]) -> str:
         service, operation, kind, parent_id IS NULL AS is_root, {callee} AS callee,
         duration_ns >= {MIN_WAIT_NS} AS has_waited, {first(PEER_NAME)} AS peer,
         {url} AS url, {first(*CODE_KEYS)} AS code, {first("error.type")} AS error_type,
+        {first(*STACK_ATTRIBUTES)} AS own_stack,
         {_matches(dialect, first(STDERR), ERROR_CLASS)} AS classes"""
 
 
@@ -221,12 +224,13 @@ def _hashes(dialect: Dialect) -> str:
     hash_of = _FUNCTIONS[dialect][0]
     url = _normalised(dialect, "url", r"\?")
     message = "coalesce(nullif(thrown_message, ''), status_text)"
+    stack_trace = "coalesce(nullif(stacktrace, ''), own_stack)"
     return f"""
         {hash_of}(service, namespace, {_normalised(dialect, "operation")}, kind, is_root,
             callee, peer, code, {_matches(dialect, "url", URL_ORIGIN)},
             coalesce(nullif(thrown_type, ''), error_type)) AS hash0,
         {hash_of}(hash0, has_waited, version, environment, older_environment, classes,
-            {_matches(dialect, "stacktrace", FRAME_LINE)}) AS hash1,
+            {_matches(dialect, stack_trace, FRAME_LINE)}) AS hash1,
         {hash_of}(hash1, {_normalised(dialect, message)}, {url},
             {_matches(dialect, message, SCHEMA_OBJECT)}) AS hash2"""
 

@@ -58,6 +58,8 @@ SPAN_KEYS: Final = tuple(
             *(key for each in keys.PEER_KEYS.values() for key in each),
             *keys.RELAY,
             *keys.CALL_KEYS,
+            *keys.MARKED_STATEMENTS,
+            *(mark for mark, _ in keys.MARKED_STATEMENTS.values()),
             *(*keys.CODE_FILE, *keys.CODE_LINE, *keys.CODE_FUNCTION),
             *keys.NETWORK_KEYS.values(),
             *senders.SUCCESS_MARKS,
@@ -74,6 +76,11 @@ _MASKS: Final = {
 
 _ONLY_VALUES: Final = {**senders.RESPONSE_RECORDERS, senders.ERROR_FLAG: "(?i)^true$"}
 """The attributes of which only one value has a meaning."""
+
+_OF_DATABASES: Final = (
+    *keys.PEER_KEYS["database_host"],
+    *keys.PEER_KEYS["database_port"],
+)
 
 _CANCELLATIONS: Final = f"{senders.CALLER_LEFT_ERRORS}|{senders.INTERRUPTION_ERRORS}"
 
@@ -133,6 +140,11 @@ def distinct_facts(
     for key in present.keys() & keys.URL_PATH:
         is_probe = _matches(present[key], keys.PROBE_WORDS)
         wanted[key] = readers.of(key) & (is_probe | has_thrown | ~readers.is_server)
+    for key in present.keys() & keys.MARKED_STATEMENTS:
+        mark, value = keys.MARKED_STATEMENTS[key]
+        wanted[key] = np.zeros(len(spans), bool)
+        if mark in present:
+            wanted[key] = _matches(present[mark], f"^{value}$")
     is_dialect = np.zeros(len(spans), bool)
     if (methods := present.get(senders.METHOD_KEY)) is not None:
         is_dialect = _matches(methods, f"^(?:{senders.METHODS})$")
@@ -141,6 +153,10 @@ def distinct_facts(
     for host in present.keys() & keys.PEER_KEYS["host"]:
         for address in present.keys() & keys.PEER_KEYS["ip"]:
             wanted[address] = wanted.get(address, True) & ~_matches(present[host], ".")
+    for key in present.keys() & _OF_DATABASES:
+        wanted[key] = np.zeros(len(spans), bool)
+        for mark in present.keys() & {*keys.DB_SYSTEM, *keys.PEER_KEYS["database"]}:
+            wanted[key] |= present[mark].is_valid().to_numpy()
     codes, values = _encoded(present | {"kind": spans["kind"]})
     for key, is_wanted in wanted.items():
         codes[key] = np.where(is_wanted, codes[key], -1)
@@ -188,7 +204,7 @@ def _combinations(
 
 def _masked(name: str, values: pa.Array) -> pa.Array:
     """Replace the values of a column with fewer ones that give the same shapes."""
-    if name in keys.STATEMENT:
+    if name in keys.STATEMENT or name in keys.MARKED_STATEMENTS:
         return without_values(values)
     if name == "operation":
         # Like `operation_name`, truncate a name before its ids are folded.

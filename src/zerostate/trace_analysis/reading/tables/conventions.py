@@ -24,10 +24,13 @@ PEER_KEYS: Final = {
     "port": ("server.port", "net.peer.port", "network.peer.port", "net.sock.peer.port"),
     "authority": ("url.full", "http.url"),
     "ip": ("network.peer.address", "net.sock.peer.addr", "net.peer.ip", "peer.id"),
+    "database_host": (),
+    "database_port": (),
 }
 """The fields of a `Peer`. Rollups store the resulting names, so a new key renames a node.
 
-In a libp2p network, a peer id takes the place of the network address.
+In a libp2p network, a peer id takes the place of the network address. The last two fields count
+only for a database, because their senders also record them on the spans of sockets.
 """
 
 HTTP_HOST: Final = ("http.host",)
@@ -60,6 +63,9 @@ CODE_FUNCTION: Final = ("code.function.name", "code.function")
 # Databases. Datadog and OpenCensus write ``sql.query``, and Micrometer ``jdbc.query[0]``.
 DB_SYSTEM: Final = PEER_KEYS["system"]
 STATEMENT: Final = ("db.query.text", "db.statement", "sql.query", "jdbc.query[0]")
+MARKED_STATEMENTS: Final[Mapping[str, tuple[str, str]]] = {}
+"""The attributes that hold a statement only if a second attribute has the given value."""
+
 DB_SUMMARY: Final = ("db.query.summary",)
 DB_OPERATION: Final = ("db.operation.name", "db.operation")
 COLLECTION: Final = (
@@ -352,6 +358,9 @@ EVENT_REASON: Final = ("k8s.event.reason",)
 # Exceptions and feature flags, as the attributes of events.
 EXCEPTION_EVENT: Final = "exception"
 EXCEPTION: Final = ("exception.type", "exception.message", "exception.stacktrace")
+STACK_ATTRIBUTES: Final = (EXCEPTION[2],)
+"""The stack trace as an attribute of a span, beside `ERROR_TYPE` and `ERROR_MESSAGE`."""
+
 FLAG_EVENT: Final = "feature_flag.evaluation"
 FLAG_KEY: Final = "feature_flag.key"
 FLAG_RESULT: Final = (

@@ -47,6 +47,9 @@ def peers_of(table: pa.Table, rows: Numbers) -> tuple[Numbers, list[Peer]]:
             fields[name][is_needed] = subset.first_of(PEER_KEYS[name], is_url=is_url)
 
     # These may differ in every span, so they are read only where `Peer.name` uses them.
+    is_database = (fields["system"] != 0) | (fields["database"] != 0)
+    read("database_host", is_database & (fields["host"] == 0))
+    read("database_port", fields["database_host"] != 0)
     read("ip", fields["host"] == 0)
     read("port", (fields["host"] != 0) | (fields["ip"] != 0))
     read("authority", (fields["host"] == 0) | (fields["port"] == 0))
