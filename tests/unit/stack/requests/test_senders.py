@@ -1,7 +1,7 @@
 """What the views make of senders that record a fact in their own way."""
 
-from kit.stack.recording import Recording
-from kit.stack.views import view_of
+from kit.stack.recording import Recording, http
+from kit.stack.views import count_matches, view_of
 from zerostate.stack.otlp import Link, SpanKind
 
 _CLIENT = SpanKind.CLIENT
@@ -29,3 +29,38 @@ def test_call_that_links_to_a_prepared_statement_executes_it():
     assert _statements(spans) == [(slow, 10), (fast, 10)]
     findings = view_of(spans, "findings")["findings"]
     assert [(e["kind"], e["subject"]) for e in findings] == [("slow_query", slow)]
+
+
+def test_database_span_of_datadog_has_a_statement_and_an_address():
+    spans = Recording()
+    text = "SELECT name FROM item WHERE id = 7"
+    address = {"out.host": "db", "network.destination.port": 5432}
+    query = {"span.type": "sql", "resource.name": text, "db.type": "postgres"}
+    call = {"parent": spans.add("shop GET /item", 1), "kind": _CLIENT}
+    spans.add("shop pg.query", 1, facts=query | address | {"db.name": "shop"}, **call)
+    socket = {"resource.name": "db:5432", **address}
+    spans.add("shop db:5432", 1, facts=socket, **call)
+
+    assert _statements(spans) == [("SELECT name FROM item WHERE id = ?", 1)]
+    [edge] = view_of(spans, "service-graph")["calls"]
+    assert edge["server"] == "postgres://db:5432/shop"
+    assert count_matches(spans, edge["traces"]["all"]) == 1
+
+
+def test_stack_trace_in_an_attribute_gives_the_source_line():
+    spans = Recording()
+    for at_s, line in enumerate(("pay.js:8", "pay.js:8", "pay.js:8", "refund.js:3")):
+        facts = http(500) | {
+            "error.type": "Error",
+            "error.message": "declined",
+            "error.stack": f"Error: declined\n    at charge (/srv/shop/{line}:70)",
+        }
+        spans.add("shop POST /pay", at_s, facts=facts, error="Error: declined")
+
+    groups = view_of(spans, "errors")["groups"]
+
+    assert [count_matches(spans, each["traceql"]) > 0 for each in groups] == [True] * 2
+    assert sorted((each["frames"], each["count"]) for each in groups) == [
+        (["charge (pay.js:8)"], 3),
+        (["charge (refund.js:3)"], 1),
+    ]

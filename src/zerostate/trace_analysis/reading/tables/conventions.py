@@ -13,7 +13,7 @@ from zerostate.units import NS_PER_S
 
 PEER_KEYS: Final = {
     "service": ("service.peer.name", "peer.service"),
-    "system": ("db.system.name", "db.system"),
+    "system": ("db.system.name", "db.system", "db.type"),
     "database": (
         "db.namespace",
         "db.name",
@@ -24,8 +24,8 @@ PEER_KEYS: Final = {
     "port": ("server.port", "net.peer.port", "network.peer.port", "net.sock.peer.port"),
     "authority": ("url.full", "http.url"),
     "ip": ("network.peer.address", "net.sock.peer.addr", "net.peer.ip", "peer.id"),
-    "database_host": (),
-    "database_port": (),
+    "database_host": ("out.host",),
+    "database_port": ("network.destination.port", "out.port"),
 }
 """The fields of a `Peer`. Rollups store the resulting names, so a new key renames a node.
 
@@ -63,7 +63,9 @@ CODE_FUNCTION: Final = ("code.function.name", "code.function")
 # Databases. Datadog and OpenCensus write ``sql.query``, and Micrometer ``jdbc.query[0]``.
 DB_SYSTEM: Final = PEER_KEYS["system"]
 STATEMENT: Final = ("db.query.text", "db.statement", "sql.query", "jdbc.query[0]")
-MARKED_STATEMENTS: Final[Mapping[str, tuple[str, str]]] = {}
+MARKED_STATEMENTS: Final[Mapping[str, tuple[str, str]]] = {
+    "resource.name": ("span.type", "sql")
+}
 """The attributes that hold a statement only if a second attribute has the given value."""
 
 DB_SUMMARY: Final = ("db.query.summary",)
@@ -358,7 +360,7 @@ EVENT_REASON: Final = ("k8s.event.reason",)
 # Exceptions and feature flags, as the attributes of events.
 EXCEPTION_EVENT: Final = "exception"
 EXCEPTION: Final = ("exception.type", "exception.message", "exception.stacktrace")
-STACK_ATTRIBUTES: Final = (EXCEPTION[2],)
+STACK_ATTRIBUTES: Final = (EXCEPTION[2], "error.stack")
 """The stack trace as an attribute of a span, beside `ERROR_TYPE` and `ERROR_MESSAGE`."""
 
 FLAG_EVENT: Final = "feature_flag.evaluation"
