@@ -140,11 +140,6 @@ def distinct_facts(
     for key in present.keys() & keys.URL_PATH:
         is_probe = _matches(present[key], keys.PROBE_WORDS)
         wanted[key] = readers.of(key) & (is_probe | has_thrown | ~readers.is_server)
-    for key in present.keys() & keys.MARKED_STATEMENTS:
-        mark, value = keys.MARKED_STATEMENTS[key]
-        wanted[key] = np.zeros(len(spans), bool)
-        if mark in present:
-            wanted[key] = _matches(present[mark], f"^{value}$")
     is_dialect = np.zeros(len(spans), bool)
     if (methods := present.get(senders.METHOD_KEY)) is not None:
         is_dialect = _matches(methods, f"^(?:{senders.METHODS})$")
@@ -153,10 +148,7 @@ def distinct_facts(
     for host in present.keys() & keys.PEER_KEYS["host"]:
         for address in present.keys() & keys.PEER_KEYS["ip"]:
             wanted[address] = wanted.get(address, True) & ~_matches(present[host], ".")
-    for key in present.keys() & _OF_DATABASES:
-        wanted[key] = np.zeros(len(spans), bool)
-        for mark in present.keys() & {*keys.DB_SYSTEM, *keys.PEER_KEYS["database"]}:
-            wanted[key] |= present[mark].is_valid().to_numpy()
+    wanted |= _of_database_calls(present, len(spans))
     codes, values = _encoded(present | {"kind": spans["kind"]})
     for key, is_wanted in wanted.items():
         codes[key] = np.where(is_wanted, codes[key], -1)
@@ -168,6 +160,23 @@ def distinct_facts(
     codes["duration_ns"] = steps * (spans["kind"].to_numpy() > SpanKind.INTERNAL) - 1
     values["duration_ns"] = list(DURATION_STEPS_NS)
     return _combinations(codes, values)
+
+
+def _of_database_calls(
+    present: Mapping[str, pa.ChunkedArray], count: int
+) -> dict[str, Array]:
+    """Return masks for the attributes that have a meaning only on the call of a database."""
+    wanted = {}
+    for key in present.keys() & keys.MARKED_STATEMENTS:
+        mark, value = keys.MARKED_STATEMENTS[key]
+        wanted[key] = np.zeros(count, bool)
+        if mark in present:
+            wanted[key] = _matches(present[mark], f"^{value}$")
+    for key in present.keys() & _OF_DATABASES:
+        wanted[key] = np.zeros(count, bool)
+        for mark in present.keys() & {*keys.DB_SYSTEM, *keys.PEER_KEYS["database"]}:
+            wanted[key] |= present[mark].is_valid().to_numpy()
+    return wanted
 
 
 def distinct_rows(
