@@ -51,6 +51,8 @@ _SPANS = [
     ("GET /items/{id}", Kind.SERVER, _GET | {"http.route": "/items/{id}"}),
     ("GET /items/*", Kind.SERVER, _GET),
     ("GET", Kind.SERVER, _GET | {"http.status_code": 404}),
+    ("GET", Kind.CLIENT, _GET),
+    ("GET", Kind.CLIENT, _GET | {"http.status_code": 404}),
     ("send", Kind.PRODUCER, {}),
     ("process", Kind.CONSUMER, {}),
 ]

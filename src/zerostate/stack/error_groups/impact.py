@@ -86,6 +86,8 @@ def consequence_of(
         outcome = by_entry[served[0]].outcome
     if outcome is Outcome.FAILED:
         return Consequence("request", endpoint)
+    if outcome is Outcome.REJECTED and top.kind == SpanKind.CLIENT:
+        return Consequence("job", endpoint)
     has_succeeded = not top.parent_id and top.status != StatusCode.ERROR
     note = HANDLED_NOTE if has_succeeded else ""
     for span, above in pairwise(spans[at] for at in path):
@@ -107,4 +109,6 @@ def _is_detached(span: SpanOutline, parent: SpanOutline) -> bool:
     if span.service != parent.service:
         return parent.kind == SpanKind.PRODUCER
     # Only the clocks of one service are comparable.
-    return span.start_ns > parent.start_ns + parent.duration_ns + MIN_SKEW_NS
+    # A span fails when it ends, and a parent that has ended cannot handle that.
+    at_ns = span.start_ns + span.duration_ns * (span.status == StatusCode.ERROR)
+    return at_ns > parent.start_ns + parent.duration_ns + MIN_SKEW_NS

@@ -269,6 +269,8 @@ class ErrorDiagnoser:
             peer = await self._peer(origin, attributes, orphaned)
             service = peer or _UNKNOWN_PEER
             headline = f"No response from {service} to {origin.service}{note}"
+            if status.text.startswith("HTTP") and _starts_trace(origin.service, spans):
+                headline = f"{service} returned {status.text} to {origin.service}{note}"
             caller, has_orphans = origin.service, peer in orphaned
             if has_orphans:
                 headline = (
@@ -475,6 +477,13 @@ def _callee(call: SpanOutline, spans: Sequence[SpanOutline]) -> str | None:
         if span.parent_id == call.span_id and span.service != call.service
     ]
     return servers[-1] if servers and call.kind == SpanKind.CLIENT else None
+
+
+def _starts_trace(service: str, spans: Sequence[SpanOutline]) -> bool:
+    """Return whether a service made its calls for no request, and so is no proxy that invents a status."""
+    own = [span for span in spans if span.service == service]
+    is_served = any(span.kind == SpanKind.SERVER for span in own)
+    return not is_served and any(not span.parent_id for span in own)
 
 
 def _orphaned_services(call: SpanOutline, spans: Sequence[SpanOutline]) -> set[str]:

@@ -12,6 +12,7 @@ from functools import cached_property
 from typing import Final, NamedTuple, Self, final
 
 from zerostate.trace_analysis.reading import roles, routes
+from zerostate.trace_analysis.reading.call_status import Fault, status_of
 from zerostate.trace_analysis.reading.calls import CallKind, call_of
 from zerostate.trace_analysis.reading.roles import Role
 from zerostate.trace_analysis.reading.span_kind import Kind
@@ -34,6 +35,9 @@ MAX_OVERRUN_S: Final = 0.1
 
 MIN_ABANDONED_NS: Final = round((MIN_WAIT_S + MAX_OVERRUN_S) * NS_PER_S)
 """Only an operation of this duration can fail a request in whose trace no span is marked."""
+
+MIN_LATE_NS: Final = 2_000_000
+"""A call that ends this long after its job has outlived it. Browsers round their times to 1 ms."""
 
 ABANDONED: Final = "abandoned by the caller"
 """The error message of such a request."""
@@ -276,7 +280,8 @@ class TraceRequests:
         if self._is_rejected(entry) or self._is_withdrawn(entry, members):
             return Outcome.REJECTED, entry
         if self._spans[entry].is_failed:
-            return Outcome.FAILED, entry
+            is_declined = self._is_root_job(entry) and _is_declined(self._spans[entry])
+            return Outcome.REJECTED if is_declined else Outcome.FAILED, entry
         return self._inner_outcome(entry, naming, members, abandoned)
 
     def _inner_outcome(
@@ -290,9 +295,27 @@ class TraceRequests:
             return Outcome.FAILED, self._earliest(failed)
         if self._is_rejected(naming):
             return Outcome.REJECTED, naming
-        if abandoned:
-            return Outcome.FAILED, self._earliest(abandoned)
+        if unawaited := abandoned or self._late_failures(entry, members):
+            return Outcome.FAILED, self._earliest(unawaited)
         return Outcome.SUCCEEDED, entry
+
+    def _is_root_job(self, entry: int) -> bool:
+        return self._spans[entry].timed.is_root and self._work(entry) is Work.JOB
+
+    def _late_failures(self, entry: int, members: Sequence[int]) -> list[int]:
+        """Return the HTTP calls that failed when their job, such as a click, could no longer handle that."""
+        if not self._is_root_job(entry) or self._responds(entry):
+            return []
+        return [
+            index
+            for index in members
+            if (span := self._spans[index]).is_failed
+            and span.timed.end_ns - self._spans[entry].timed.end_ns > MIN_LATE_NS
+            and _is_call(span)
+            and routes.method_of(span.attributes)
+            and not _is_declined(span)
+            and span.ending is not Ending.CALLER_LEFT
+        ]
 
     def _handlers(self, entry: int, members: Sequence[int]) -> list[int]:
         """Return the handlers for which a request may have waited, unless it is a stream."""
@@ -410,6 +433,11 @@ def _is_call(span: AnalysedSpan) -> bool:
         return True
     call = call_of(span.name, span.attributes, is_client=False)
     return call is not None and call.kind is not CallKind.TOOL
+
+
+def _is_declined(span: AnalysedSpan) -> bool:
+    """Return whether a failed span is a call that its callee rejected as invalid."""
+    return _is_call(span) and status_of(span.attributes).fault is Fault.CALLER
 
 
 def _is_poll(span: AnalysedSpan) -> bool:

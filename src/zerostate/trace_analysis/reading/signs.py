@@ -47,10 +47,12 @@ class Sign(Flag):
     """It is a failed operation or resolver, which may fail the request around it."""
     LONG_OPERATION = auto()
     """It is an operation or a handler that may have outlasted its request."""
+    DECLINED_JOB = auto()
+    """It is a call that starts a trace, and that its callee rejected."""
 
     OF_FAILED = ERROR_STATUS | IMPLIED_FAILURE | LONG_OPERATION
     """The trace of failed work has a span with one of these."""
-    OF_REJECTED = REJECTION | DEPARTURE
+    OF_REJECTED = REJECTION | DEPARTURE | DECLINED_JOB
 
 
 class Feature(NamedTuple):
@@ -197,6 +199,8 @@ def signs_of(
             reading.error is not None or shape.is_implied_failure
         ):
             signs |= Sign.IMPLIED_FAILURE
+        if shape.is_rejected and span.is_root:
+            signs |= Sign.DECLINED_JOB
         if shape.ending is Ending.CALLER_LEFT:
             signs |= Sign.DEPARTURE
         is_operation = shape.role is Role.OPERATION

@@ -1,5 +1,7 @@
 """What the views make of senders that record a fact in their own way."""
 
+import pytest
+
 from kit.stack.recording import Recording, http
 from kit.stack.views import count_matches, view_of
 from zerostate.stack.otlp import Link, SpanKind
@@ -64,3 +66,51 @@ def test_stack_trace_in_an_attribute_gives_the_source_line():
         (["charge (pay.js:8)"], 3),
         (["charge (refund.js:3)"], 1),
     ]
+
+
+def _fetch(spans, at_s, status, parent=None):
+    error = "" if status >= 400 else None
+    fields = {"kind": _CLIENT, "facts": http(status), "error": error}
+    spans.add("web GET", at_s, 0.2, parent=parent, **fields)
+
+
+def test_fetches_and_clicks_of_a_page_are_jobs_with_outcomes():
+    spans = Recording()
+    for at_s, status in enumerate((200, 404, 503)):
+        _fetch(spans, at_s, status)
+    for at_s, time_s in ((10, 0.02), (11, 0.5)):
+        click = spans.add("web click", at_s, time_s, kind=SpanKind.INTERNAL)
+        _fetch(spans, at_s + 0.005, 500, click)
+
+    [service] = view_of(spans, "services")["services"]
+
+    jobs = service["spans"]
+    assert (jobs["calls"], jobs["errors"], jobs["rejected"]) == (5, 2, 1)
+    assert count_matches(spans, jobs["traces"]["failed"]) == 2
+
+
+@pytest.mark.parametrize(("time_s", "impact"), [(0.02, "job"), (0.5, "handled")])
+def test_failure_after_the_end_of_its_parent_is_not_handled(time_s, impact):
+    spans = Recording()
+    _fetch(spans, 1.005, 500, spans.add("web GET /", 1, time_s))
+
+    [group] = view_of(spans, "errors")["groups"]
+
+    assert group["impact"] == impact
+
+
+@pytest.mark.parametrize(
+    ("is_proxy", "title"),
+    [
+        (False, "backend returned HTTP 504 to web"),
+        (True, "No response from backend to web"),
+    ],
+)
+def test_gateway_status_is_a_response_unless_a_server_recorded_it(is_proxy, title):
+    spans = Recording()
+    request = spans.add("web GET", 1, 0.3, error="") if is_proxy else None
+    _fetch(spans, 1, 504, request)
+
+    [group] = view_of(spans, "errors")["groups"]
+
+    assert group["title"] == title

@@ -21,6 +21,7 @@ from zerostate.trace_analysis.reading.requests import (
     ABANDONED,
     MAX_ADOPTING_S,
     MAX_OVERRUN_S,
+    MIN_LATE_NS,
     Outcome,
     Work,
 )
@@ -65,7 +66,8 @@ class RequestColumns:
         self._is_operation = self._role == Role.OPERATION
         self.parents: Final = self._with_adoptions()
         self.has_parent: Final = self.parents != self._index
-        self.lacks_parent: Final = ~(self.has_parent | _is_root(spans.rows))
+        self._is_root = _is_root(spans.rows)
+        self.lacks_parent: Final = ~(self.has_parent | self._is_root)
         self.is_orphan: Final = self.lacks_parent & ~self._is_served
         self.is_entry: Final = self._enters()
         self.is_entry[self._separate_operations()] = True
@@ -327,6 +329,27 @@ class RequestColumns:
         self.outcome[failed] = Outcome.FAILED
         self.outcome[is_rejected | self.is_withdrawn] = Outcome.REJECTED
         self._fail_requests(self.is_abandoned & is_rejected[self.entries])
+        self._decide_jobs(responds)
+
+    def _decide_jobs(self, responds: Array) -> None:
+        """Apply the outcomes of their calls to the jobs that start a trace."""
+        spans, rows = self._spans, self._spans.rows
+        is_job = (self.work == Work.JOB) & self._is_root
+        if not (is_job[self.entries] & rows["failed"]).any():
+            return
+        is_declined = spans.column("is_rejected", bool)
+        self.outcome[is_job & is_declined & rows["failed"]] = Outcome.REJECTED
+        is_open = is_job & ~responds & (self.outcome == Outcome.SUCCEEDED)
+        end_s = rows["start_s"] + rows["time_s"]
+        self._fail_requests(
+            is_open[self.entries]
+            & rows["failed"]
+            & (end_s - end_s[self.entries] > MIN_LATE_NS / NS_PER_S)
+            & (self._kind == Kind.CLIENT)
+            & spans.column("method", bool)
+            & ~is_declined
+            & (spans.column("ending") != Ending.CALLER_LEFT)
+        )
 
     def _fail_requests(self, is_decisive: Array) -> None:
         """Mark the requests that contain an `is_decisive` span as failed, because of the earliest one."""
