@@ -231,5 +231,8 @@ def _example(
 def _readings(span: SpanFacts, features: Sequence[Feature]) -> Iterator[SpanFacts]:
     """Yield the span in each dialect that it may have."""
     yield span
+    if dialects.THROWN[1] in span.attributes:
+        # The cancellation may be in another text than that of its exception.
+        yield span._replace(attributes={**span.attributes, dialects.THROWN[1]: ""})
     for feature in features:
         yield from (in_dialect(span, each) for each in feature.in_dialects)

@@ -186,6 +186,10 @@ def _implied_error(span: SpanFacts) -> str:
     """Describe a failure, unless other attributes do."""
     if span.kind == Kind.CONSUMER:
         return first_text(span.attributes, keys.ERROR_TYPE, *table.THROWN)
+    is_described = first_text(span.attributes, *keys.STATUS_KEYS, keys.ERROR_TYPE)
+    thrown = first_text(span.attributes, table.THROWN[0])
+    if span.kind == Kind.CLIENT and thrown and not is_described:
+        return thrown
     if http_status(span.attributes) or _error_texts(span):
         return ""
     return _grpc_name(span) or (NO_RESPONSE if span.kind == Kind.CLIENT else "")
@@ -316,13 +320,23 @@ def _lacks_response(span: SpanFacts) -> bool:
     error_type = first_text(attributes, keys.ERROR_TYPE)
     if error_type and not _INTERRUPTION.search(error_type):
         return True
+    thrown = [text for key in table.THROWN if (text := first_text(attributes, key))]
+    if thrown and not error_type and not any(map(_is_cancellation, thrown)):
+        return True
     # A call that is cancelled at once has lost a race, or its result is no longer needed.
     if not span.has_waited or _STREAM.search(span.name):
         return False
     is_http = first_text(attributes, *keys.HTTP_METHOD)
     return bool(
-        error_type or (is_http and re.fullmatch(table.RESPONSE_SCOPES, span.scope))
+        error_type
+        or thrown
+        or (is_http and re.fullmatch(table.RESPONSE_SCOPES, span.scope))
     )
+
+
+def _is_cancellation(text: str) -> bool:
+    start = text[:MAX_ERROR_CHARS]
+    return bool(_INTERRUPTION.search(start) or _CALLER_LEFT.search(start))
 
 
 def _grpc_name(span: SpanFacts) -> str:

@@ -3,8 +3,9 @@
 import pytest
 
 from kit.stack.recording import Recording, http
+from kit.stack.spans import T0_NS
 from kit.stack.views import count_matches, view_of
-from zerostate.stack.otlp import Link, SpanKind
+from zerostate.stack.otlp import Event, Link, SpanKind
 
 _CLIENT = SpanKind.CLIENT
 _POSTGRES = {"db.system.name": "postgresql", "server.address": "db"}
@@ -114,3 +115,40 @@ def test_gateway_status_is_a_response_unless_a_server_recorded_it(is_proxy, titl
     [group] = view_of(spans, "errors")["groups"]
 
     assert group["title"] == title
+
+
+@pytest.mark.parametrize(
+    ("thrown", "facts", "is_ok", "failures"),
+    [
+        ("TimeoutError", _POSTGRES, False, 1),
+        ("TimeoutError", _POSTGRES, True, 0),
+        ("TimeoutError", http(200), False, 0),
+        ("CancelledError", _POSTGRES, False, 0),
+    ],
+)
+def test_call_with_an_exception_has_failed_without_a_sign_of_success(
+    thrown, facts, is_ok, failures
+):
+    spans = Recording()
+    event = Event(T0_NS, "exception", (("exception.type", thrown),))
+    call = {"kind": _CLIENT, "facts": facts, "events": [event], "is_ok": is_ok}
+    spans.add("shop call", 1, parent=spans.add("shop GET /", 1), **call)
+
+    assert count_matches(spans, "{ span:outcome = failed }") == failures
+    assert [e["errors"] for e in view_of(spans, "service-graph")["calls"]] == [failures]
+
+
+def test_arguments_of_a_command_do_not_make_it_another_statement():
+    spans = Recording()
+    call = {"parent": spans.add("shop GET /", 1), "kind": _CLIENT}
+    for text in (
+        "evalsha 5ab432e8 2 bull:wait \x92ann",
+        "evalsha 5ab432e8 2 bull:wait \x93\nbob",
+        "evalsha ab5432e8 2 bull:wait eve",
+        "set 17 ann",
+        "set a7 bob",
+    ):
+        facts = {"db.system.name": "redis", "db.query.text": text}
+        spans.add("shop redis", 1, facts=facts, **call)
+
+    assert sorted(_statements(spans)) == [("evalsha ?", 3), ("set ?", 2)]

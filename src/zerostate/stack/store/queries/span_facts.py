@@ -101,6 +101,7 @@ class Readers:
         kinds = spans["kind"].to_numpy()
         self.is_server: Final[Array] = kinds == SpanKind.SERVER
         self.is_consumer: Final[Array] = kinds == SpanKind.CONSUMER
+        self._is_client = kinds == SpanKind.CLIENT
         self.is_failed: Final[Array] = spans["status"].to_numpy() == StatusCode.ERROR
         is_root = spans["parent_id"].is_null().to_numpy()
         self.is_internal_root: Final[Array] = is_root & (kinds <= SpanKind.INTERNAL)
@@ -116,6 +117,7 @@ class Readers:
                 self.is_failed
                 | self.is_server
                 | self.is_consumer
+                | self._is_client
                 | self.is_internal_root
             )
         return np.ones_like(self.is_server) if key in SERVER_KEYS else ~self.is_server

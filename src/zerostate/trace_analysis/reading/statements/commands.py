@@ -41,7 +41,11 @@ def read_command(text: str, *, is_pipeline: bool) -> Statement:
     command, _, arguments = text.partition(" ")
     has_values = bool(arguments) and not PLACEHOLDER.search(text)
     template = _masked(text)
-    if arguments and not arguments.startswith("?"):
+    # A store may have masked the first argument, and left the others.
+    is_masked = arguments.startswith("?") and (is_pipeline or not arguments.strip("? "))
+    if arguments and re.fullmatch(keys.SCRIPT_COMMANDS, command):
+        template = f"{command} ?"
+    elif arguments and not is_masked:
         prefix, colon, _ = arguments.partition(" ")[0].partition(":")
         template = f"{command} {_masked(prefix) + colon if colon else ''}?"
     return Statement(

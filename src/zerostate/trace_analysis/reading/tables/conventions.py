@@ -97,6 +97,9 @@ LOOKUP_COMMANDS: Final = (
 )
 """The commands of Redis, Memcached, MongoDB and DynamoDB that read one key or filter."""
 
+SCRIPT_COMMANDS: Final = "(?i)(?:EVAL(?:SHA)?|FCALL)(?:_RO)?"
+"""The commands of Redis whose arguments may be any data, including line breaks."""
+
 BLOCKING_COMMANDS: Final = (
     "B[LR]POP|BRPOPLPUSH|BLMOVE|B[LZ]MPOP|BZPOP(?:MIN|MAX)|XREAD(?:GROUP)?"
     "|[PS]?SUBSCRIBE|LISTEN|WAIT(?:FOR|AOF)?|GETMORE|RECEIVE(?:MESSAGE)?|POLL"
