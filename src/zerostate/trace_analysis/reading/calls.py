@@ -116,12 +116,14 @@ class TimedCall(NamedTuple):
 
 
 def call_of(
-    name: str, attributes: Mapping[str, object], *, is_client: bool
+    name: str, attributes: Mapping[str, object], *, is_client: bool, scope: str = ""
 ) -> Call | None:
     """Return the call that a span represents, if any. Every client span is a call."""
     if is_client and _ROWS.match(name):
         return Call(CallKind.ROWS, name)
     if is_client and name == keys.HELD_CONNECTION:
+        return Call(CallKind.CONNECTION, name)
+    if scope in keys.PARSING_SCOPES and _is_empty_statement(name, attributes):
         return Call(CallKind.CONNECTION, name)
     if _CONNECTION.match(name):
         # The name is too common to suffice on any other span.
@@ -168,6 +170,15 @@ def duplicate_calls(calls: Iterable[TimedCall]) -> dict[Hashable, Hashable]:
         elif call.scope != outer.scope:
             duplicates[call.key] = outer.key
     return duplicates
+
+
+def _is_empty_statement(name: str, attributes: Mapping[str, object]) -> bool:
+    """Return whether a span is the statement without a text with which a pool checks a connection."""
+    return name == first_text(
+        attributes, *keys.PEER_KEYS["database"]
+    ) and not first_text(
+        attributes, *keys.STATEMENT, *keys.DB_OPERATION, *keys.DB_SUMMARY
+    )
 
 
 def _query(

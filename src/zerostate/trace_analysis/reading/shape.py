@@ -185,7 +185,7 @@ class Shape(NamedTuple):
             operation = first_text(attributes, *keys.MESSAGING_OPERATION)
             is_blocking = bool(BLOCKING.fullmatch(operation))
             return shape._replace(kind=Kind.CONSUMER, is_blocking=is_blocking)
-        call = call_of(name, attributes, is_client=kind == Kind.CLIENT)
+        call = call_of(name, attributes, is_client=kind == Kind.CLIENT, scope=scope)
         if call is None or call.kind is CallKind.TOOL:
             return shape
         text = call.template

@@ -76,7 +76,12 @@ class SpanTree:
             span = self.spans[index]
             outer = None if self.entries[index] == index else enclosing.get(parent)
             enclosing[index] = outer
-            call = call_of(span.name, span.attributes, is_client=span.timed.is_client)
+            call = call_of(
+                span.name,
+                span.attributes,
+                is_client=span.timed.is_client,
+                scope=span.scope,
+            )
             if (
                 call is None
                 or call.kind is CallKind.ROWS

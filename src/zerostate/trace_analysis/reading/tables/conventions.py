@@ -131,6 +131,9 @@ CONNECTION_NAMES: Final = (
 )
 """The names of spans that open a connection or wait for a pool. Valid in Python and RE2."""
 
+PARSING_SCOPES: Final = frozenset(("io.opentelemetry.jdbc",))
+"""The instrumentations that name a span after its database only if they found no statement to parse."""
+
 HELD_CONNECTION: Final = "connection"
 """The name of a database span that lasts until its connection is released, whatever the program does meanwhile."""
 
