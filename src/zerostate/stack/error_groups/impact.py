@@ -84,10 +84,9 @@ def consequence_of(
         and outcome is Outcome.SUCCEEDED
     ):
         outcome = by_entry[served[0]].outcome
-    if outcome is Outcome.FAILED:
-        return Consequence("request", endpoint)
-    if outcome is Outcome.REJECTED and top.kind == SpanKind.CLIENT:
-        return Consequence("job", endpoint)
+    is_declined = outcome is Outcome.REJECTED and top.kind == SpanKind.CLIENT
+    if outcome is Outcome.FAILED or is_declined:
+        return Consequence("job" if is_declined else "request", endpoint)
     has_succeeded = not top.parent_id and top.status != StatusCode.ERROR
     note = HANDLED_NOTE if has_succeeded else ""
     for span, above in pairwise(spans[at] for at in path):

@@ -318,10 +318,12 @@ def _lacks_response(span: SpanFacts) -> bool:
     if span.scope.startswith(keys.NETWORK_SCOPE):
         return False
     error_type = first_text(attributes, keys.ERROR_TYPE)
-    if error_type and not _INTERRUPTION.search(error_type):
-        return True
     thrown = [text for key in table.THROWN if (text := first_text(attributes, key))]
-    if thrown and not error_type and not any(map(_is_cancellation, thrown)):
+    if error_type:
+        is_error = not _INTERRUPTION.search(error_type)
+    else:
+        is_error = bool(thrown) and not any(map(_is_cancellation, thrown))
+    if is_error:
         return True
     # A call that is cancelled at once has lost a race, or its result is no longer needed.
     if not span.has_waited or _STREAM.search(span.name):
