@@ -80,10 +80,13 @@ def test_intrinsics_find_what_the_views_count(with_store, seed, number):
 
             services = (await get("services", separateHealthChecks="true"))["services"]
             endpoints = (await get("endpoints"))["operations"]
-            checks = [
-                each["healthChecks"] for each in services if "healthChecks" in each
+            others = [
+                each[field]
+                for each in services
+                for field in ("healthChecks", "sessions")
+                if field in each
             ]
-            for figures in (*services, *checks, random.choice(endpoints)):
+            for figures in (*services, *others, random.choice(endpoints)):
                 assert not figures.get("estimated")
                 for outcome, field in _FIELDS.items():
                     query = figures["traces"].get(outcome)

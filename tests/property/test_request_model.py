@@ -53,6 +53,9 @@ _SPANS = [
     ("GET", Kind.SERVER, _GET | {"http.status_code": 404}),
     ("GET", Kind.CLIENT, _GET),
     ("GET", Kind.CLIENT, _GET | {"http.status_code": 404}),
+    ("GET /live", Kind.SERVER, _GET | {"http.status_code": 101}),
+    ("/live", Kind.SERVER, {"url.scheme": "ws"}),
+    ("Prices/Watch", Kind.SERVER, {"rpc.system": "grpc"}),
     ("send", Kind.PRODUCER, {}),
     ("process", Kind.CONSUMER, {}),
 ]

@@ -28,6 +28,8 @@ _SPANS = [
     ("query", _INTERNAL, _GRAPHQL | {"graphql.operation.name": "Orders"}),
     ("cart", _INTERNAL, {"graphql.field.path": "cart"}),
     ("handler", _INTERNAL, {"http.route": "/items"}),
+    ("/live", _SERVER, {"url.scheme": "ws"}),
+    ("shop.Shop/Watch", _SERVER, {"rpc.system": "grpc"}),
     ("step", _INTERNAL, {}),
     ("GET", _CLIENT, _GET),
     ("SELECT", _CLIENT, {"db.system": "mysql", "db.statement": "SELECT 1"}),
@@ -37,7 +39,7 @@ _SPANS = [
 ]
 _RESULTS = [
     *[{}] * 6,
-    *map(http, (200, 200, 200, "0", 404, "429", 499, 500, 504)),
+    *map(http, (101, 200, 200, 200, "0", 404, "429", 499, 500, 504)),
     *({"status": each} for each in ("200", "500", 503, "404 Not Found", "paid")),
     *({"rpc.grpc.status_code": each} for each in (0, 1, 5, 8, 14)),
     *({"rpc.jsonrpc.error_code": each} for each in (-32601, -32002, -32603)),

@@ -143,6 +143,14 @@ class RequestFigures:
                 return Measured(work, rows)
         return Measured(Work.BACKGROUND, [])
 
+    def sessions(self, services: Iterable[Service]) -> list[RequestMetrics]:
+        """Return the sessions of one service, which are not among its requests."""
+        return [
+            row
+            for each in sorted(set(services))
+            for row in self._rows.get((each, Work.SESSION), ())
+        ]
+
     def served(self, service: Service) -> list[RequestMetrics]:
         return self._rows.get((service, Work.SERVED), [])
 

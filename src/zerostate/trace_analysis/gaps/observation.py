@@ -15,7 +15,6 @@ from zerostate.trace_analysis.reading.requests import (
     AnalysedSpan,
     Outcome,
     Request,
-    Work,
 )
 from zerostate.trace_analysis.reading.roles import DROPPED, is_health_check, rejection
 from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE
@@ -90,7 +89,7 @@ class Observations:
             span = tree.spans[entry]
             if entry not in own:
                 self.forwards |= _is_forwarded(tree, entry, own)
-            elif request.work is Work.SERVED:
+            elif request.work.is_received:
                 self._add_request(span, request, is_named=request.naming != entry)
             elif entry not in tree.calls:
                 is_function = first_text(span.attributes, *keys.CODE_FUNCTION)

@@ -53,6 +53,12 @@ class Work(IntEnum):
     """A server span or a consumer span."""
     JOB = 2
     """Other work that starts a trace or enters a service, such as a script."""
+    SESSION = 3
+    """A WebSocket or another long stream. Its duration is no latency."""
+
+    @property
+    def is_received(self) -> bool:
+        return self in (Work.SERVED, Work.SESSION)
 
 
 class Outcome(IntEnum):
@@ -190,13 +196,22 @@ class TraceRequests:
             # Some programs record a call to a database under the database's name.
             return index in self._has_children or not _is_call(span)
         # Middleware may record a second server span inside the first.
+        if span.is_server and _is_session(above):
+            return not _is_session(span)
         if not span.is_server or above.is_server:
             return False
         return self._roles[index] is not Role.OPERATION or _is_call(above)
 
     def _separate_operations(self) -> set[int]:
-        """Return the server spans of the operations of a session or a process."""
-        return {
+        """Return the operations of a session, and the server spans of those of a batch or a process."""
+        in_sessions = {
+            index
+            for entry, operations in self._operations.items()
+            if _is_session(self._spans[entry])
+            for index in operations
+            if not _is_session(self._spans[index])
+        }
+        return in_sessions | {
             index
             for entry, operations in self._operations.items()
             if len(operations) > 1 or not self._spans[entry].is_server
@@ -231,11 +246,22 @@ class TraceRequests:
             for each in (call, self.parents[call])
         ) and _is_call(self._spans[call])
 
+    def _handles_message(self, entry: int) -> bool:
+        """Return whether a span is an operation inside a session."""
+        parent = self.parents[entry]
+        return (
+            self._roles[entry] is Role.OPERATION
+            and parent is not None
+            and _is_session(self._spans[self.entries[parent]])
+        )
+
     def _work(self, entry: int) -> Work:
         span = self._spans[entry]
         if self._is_transport(entry):
             return Work.BACKGROUND
-        if span.is_server or _is_consumer(span):
+        if _is_session(span):
+            return Work.SESSION
+        if span.is_server or _is_consumer(span) or self._handles_message(entry):
             return Work.SERVED
         is_orphan = self.parents[entry] is None and not span.timed.is_root
         if is_orphan or self._roles[entry] is Role.PROCESS or _is_poll(span):
@@ -269,6 +295,9 @@ class TraceRequests:
     def _outcome(
         self, entry: int, naming: int, members: Sequence[int]
     ) -> tuple[Outcome, int]:
+        if _is_session(span := self._spans[entry]) and not self._is_rejected(entry):
+            has_failed = span.is_failed and span.ending is not Ending.CALLER_LEFT
+            return Outcome.FAILED if has_failed else Outcome.SUCCEEDED, entry
         abandoned = [
             index
             for index in (*self._operations[entry], *self._handlers(entry, members))
@@ -373,6 +402,7 @@ class TraceRequests:
         """Return whether a request did nothing but forward to its only callee, given the spans of both."""
         return (
             self._spans[members[0]].is_server
+            and not _is_session(self._spans[members[0]])
             and not any(self._depths[each] for each in members)
             and sum(_is_call(self._spans[each]) for each in members) <= 1
             and routes.may_forward(self._own_name(members), self._own_name(of_callee))
@@ -416,6 +446,12 @@ def _role(span: AnalysedSpan) -> Role:
         return Role.NONE
     return roles.role_of(
         span.name, span.attributes, span.scope, is_server=span.is_server
+    )
+
+
+def _is_session(span: AnalysedSpan) -> bool:
+    return span.is_server and roles.is_session(
+        roles.operation_name(span.name), span.attributes, span.timed.duration_ns
     )
 
 

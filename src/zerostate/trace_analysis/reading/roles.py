@@ -18,11 +18,18 @@ from zerostate.trace_analysis.reading.tables.conventions import (
     PROCESSING,
     ROUTE,
     RPC_SYSTEM,
+    SCHEME,
+    SESSION_SCHEMES,
     STATUS_KEYS,
+    SWITCHING_PROTOCOLS,
     first_of,
     first_text,
 )
-from zerostate.trace_analysis.reading.tables.dialects import RESPONSE_RECORDERS
+from zerostate.trace_analysis.reading.tables.dialects import (
+    MIN_STREAM_NS,
+    RESPONSE_RECORDERS,
+    SESSION_NAMES,
+)
 
 MAX_NAME_CHARS: Final = 300
 
@@ -91,6 +98,19 @@ def role_of(
 def is_handler(attributes: Mapping[str, object]) -> bool:
     """Return whether an internal span is the handler of a route, which produces the response."""
     return bool(first_text(attributes, *ROUTE))
+
+
+def is_session(name: str, attributes: Mapping[str, object], duration_ns: int) -> bool:
+    """Return whether a server span lasts as long as its client stays connected."""
+    status = http_status(attributes)
+    # A refused handshake is a request.
+    if status.startswith(("3", "4", "5")):
+        return False
+    return (
+        status == SWITCHING_PROTOCOLS
+        or bool(re.fullmatch(SESSION_SCHEMES, first_text(attributes, *SCHEME)))
+        or (duration_ns >= MIN_STREAM_NS and bool(re.search(SESSION_NAMES, name)))
+    )
 
 
 def processes_message(attributes: Mapping[str, object]) -> bool:

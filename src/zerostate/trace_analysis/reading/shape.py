@@ -106,6 +106,7 @@ class Shape(NamedTuple):
     method: str = ""
     route: str = ""
     has_borrowed_name: bool = False
+    is_session: bool = False
     statement_text: StatementText = StatementText.NO_QUERY
 
     @classmethod
@@ -176,7 +177,12 @@ class Shape(NamedTuple):
         )
         if kind == Kind.SERVER:
             min_wait_s = 0 if error is None else roles.min_wait_s(attributes)
-            return shape._replace(is_blocking=is_stream, min_wait_s=min_wait_s)
+            is_session = roles.is_session(name, attributes, span.duration_ns)
+            return shape._replace(
+                is_blocking=is_stream or is_session,
+                is_session=is_session,
+                min_wait_s=min_wait_s,
+            )
         if kind == Kind.PRODUCER:
             return shape._replace(peer=queue_of(attributes))
         if kind == Kind.CONSUMER or (

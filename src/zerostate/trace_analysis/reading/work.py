@@ -7,6 +7,7 @@ class WorkKind(StrEnum):
     REQUEST = "request"
     HEALTH_CHECK = "healthCheck"
     JOB = "job"
+    SESSION = "session"
     BACKGROUND = "background"
 
 

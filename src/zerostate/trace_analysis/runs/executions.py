@@ -258,7 +258,7 @@ def _use_in_test(
     if stack.prepares_test:
         return None
     request = tree.requests.of(index)
-    if request.work is Work.SERVED:
+    if request.work.is_received:
         use = _Use(stable_text(spans[request.naming].span.name), entry.timed.span_id)
         return use, stack.without_tests() if stack.without_tests().frames else stack
     if not stack.has_test and any(
@@ -304,7 +304,7 @@ def _entries(spans: Sequence[RunSpan]) -> Iterator[tuple[Execution, bool]]:
     _fill(spans, tree, origins)
     for index, execution in executions.items():
         execution.all_calls = execution.calls
-        yield (execution, tree.requests.of(index).work is Work.SERVED)
+        yield (execution, tree.requests.of(index).work.is_received)
 
 
 def _execution(operation: Operation, top: RunSpan) -> Execution:

@@ -41,6 +41,7 @@ from zerostate.stack.store.aggregates.span_metrics import (
     bucket_lower_bound_ns,
 )
 from zerostate.trace_analysis.reading.requests import Work
+from zerostate.trace_analysis.reading.work import WorkKind
 from zerostate.units import NS_PER_US
 
 ROWS_PER_OCTAVE: Final = 4
@@ -102,6 +103,9 @@ class DurationsApi:
                 body["background"] = Selection(spans, service).figures(query)
             if checks:
                 body["healthChecks"] = checks.figures(query)
+            if is_service and (sessions := figures.sessions(figures.services)):
+                of_sessions = service.of_work(WorkKind.SESSION)
+                body["sessions"] = Selection(sessions, of_sessions).figures(query)
             mark_incomplete(body, figures)
             return json_response(body)
 

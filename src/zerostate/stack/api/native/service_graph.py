@@ -48,6 +48,7 @@ from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.trace_analysis.reading.query_text import field_of
 from zerostate.trace_analysis.reading.requests import Work
 from zerostate.trace_analysis.reading.tables.conventions import STATEMENT
+from zerostate.trace_analysis.reading.work import WorkKind
 
 _PLAIN_KEYS: Final = [key for key in STATEMENT if field_of(key) == f"span.{key}"]
 """Clients of earlier releases insert these keys into TraceQL without quotes."""
@@ -185,6 +186,10 @@ def _service(
     }
     if checks:
         fields["healthChecks"] = checks.figures(query)
+    if sessions := figures.sessions(row.identity for row in spans):
+        fields["sessions"] = Selection(
+            sessions, scope.of_work(WorkKind.SESSION)
+        ).figures(query)
     if measured.work is not Work.SERVED:
         fields["spans"] = work.figures(query)
     if measured.work is Work.JOB:

@@ -47,7 +47,7 @@ SERVER_KEYS: Final = (
         senders.ERROR_FLAG,
         *senders.THROWN,
     ),
-    *(*keys.HTTP_METHOD, *keys.ROUTE, *keys.URL_PATH),
+    *(*keys.HTTP_METHOD, *keys.ROUTE, *keys.URL_PATH, *keys.SCHEME),
     *(*ROLE_KEYS, *GRAPHQL_NAME, *senders.DIALECT_KEYS, *senders.RESPONSE_RECORDERS),
 )
 """The keys that are also read from server spans. Their peer has a new port for each connection."""
@@ -74,7 +74,11 @@ _MASKS: Final = {
 }
 """Replacements that remove the arguments of calls."""
 
-_ONLY_VALUES: Final = {**senders.RESPONSE_RECORDERS, senders.ERROR_FLAG: "(?i)^true$"}
+_ONLY_VALUES: Final = {
+    **senders.RESPONSE_RECORDERS,
+    senders.ERROR_FLAG: "(?i)^true$",
+    **dict.fromkeys(keys.SCHEME, f"^{keys.SESSION_SCHEMES}$"),
+}
 """The attributes of which only one value has a meaning."""
 
 _OF_DATABASES: Final = (

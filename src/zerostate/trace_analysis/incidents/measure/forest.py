@@ -186,9 +186,8 @@ class _Forest:
         callers = self.request[self.parent[entries]]
         is_cut = self.requests.lacks_parent[entries] | self.requests.is_orphan[callers]
         rows["lacks_caller"] = is_cut & (self.kind[entries] == Kind.SERVER)
-        is_top = ~self.has_parent[entries] & (
-            self.requests.work[entries] != Work.SERVED
-        )
+        is_received = np.array([each.is_received for each in Work])
+        is_top = ~self.has_parent[entries] & ~is_received[self.requests.work[entries]]
         rows["is_job"] = is_top & ~rows["is_orphan"]
         return rows
 

@@ -64,6 +64,7 @@ class RequestColumns:
         self._is_server = self._kind == Kind.SERVER
         self._is_served = self._is_server | (self._kind == Kind.CONSUMER)
         self._is_operation = self._role == Role.OPERATION
+        self._is_session = spans.column("is_session", bool)
         self.parents: Final = self._with_adoptions()
         self.has_parent: Final = self.parents != self._index
         self._is_root = _is_root(spans.rows)
@@ -76,6 +77,7 @@ class RequestColumns:
         self.naming: Final = self._naming()
         self.is_abandoned: Final = self._abandoned()
         self._has_departures = any(e.ending is Ending.CALLER_LEFT for e in spans.shapes)
+        self._is_closed = self._closed()
         self.is_withdrawn: Final = self._withdrawn()
         self.outcome: Final = np.full(len(self._index), Outcome.SUCCEEDED)
         self.deciding: Final = self._index.copy()
@@ -90,12 +92,13 @@ class RequestColumns:
     def is_excused(self) -> Array:
         """A mask of the spans whose errors are harmless cancellations.
 
-        These are requests whose caller left early, the calls to them, and the calls that a request
+        These are sessions that their client closed, requests whose caller left early, the calls to them, and the calls that a request
         cancelled immediately without failing.
         """
         is_excused = np.array(self.is_withdrawn)
         if not self._has_departures:
             return is_excused
+        is_excused |= self._is_closed
         is_excused |= (
             (self._kind == Kind.CLIENT)
             & (self._spans.column("ending") == Ending.CALLER_LEFT)
@@ -208,6 +211,9 @@ class RequestColumns:
         is_carried = self._is_server[self.parents] | (
             self._is_operation & ~is_call[self.parents]
         )
+        is_carried = np.where(
+            self._is_session[self.parents], self._is_session, is_carried
+        )
         return np.asarray(
             ~self.has_parent
             | (self._kind == Kind.CONSUMER)
@@ -234,7 +240,11 @@ class RequestColumns:
 
     def _separate_operations(self) -> Array:
         at, is_only = self._outermost_operations()
-        return np.asarray(at[~is_only & self._is_server[at]])
+        is_separate = ~is_only & self._is_server[at]
+        if len(at) and self._is_session.any():
+            is_inside = self._is_session[self._nearest(self.is_entry)[at]]
+            is_separate |= is_inside & ~self._is_session[at]
+        return np.asarray(at[is_separate])
 
     def _naming(self) -> Array:
         at, is_only = self._outermost_operations()
@@ -267,6 +277,13 @@ class RequestColumns:
         )
         return is_abandoned
 
+    def _closed(self) -> Array:
+        """Return a mask of the sessions whose error only means that the client has disconnected."""
+        if not self._has_departures:
+            return np.zeros(len(self._index), bool)
+        has_left = self._spans.column("ending") == Ending.CALLER_LEFT
+        return np.asarray(self._is_session & self.is_entry & has_left)
+
     def _withdrawn(self) -> Array:
         spans = self._spans
         if not self._has_departures:
@@ -283,7 +300,7 @@ class RequestColumns:
             (is_harmless & (time_s < MIN_WAIT_S))[self.parents],
             time_s < spans.column("min_wait_s", float),
         )
-        is_failed = self._is_server & spans.rows["failed"]
+        is_failed = self._is_server & ~self._is_session & spans.rows["failed"]
         is_withdrawn = is_failed & (worst == Ending.CALLER_LEFT) & is_early
         return np.asarray(is_withdrawn[self.entries])
 
@@ -308,6 +325,10 @@ class RequestColumns:
         work = np.select(
             [self._is_served, is_background], [Work.SERVED, Work.BACKGROUND], Work.JOB
         )
+        if self._is_session.any():
+            is_inside = self._is_session[self.entries[self.parents]] & self.has_parent
+            work[is_inside & self._is_operation] = Work.SERVED
+            work[self._is_session] = Work.SESSION
         work[self._transports()] = Work.BACKGROUND
         return work
 
@@ -317,6 +338,7 @@ class RequestColumns:
         is_rejected = self._spans.column("rejection", bool)
         responds = self._is_server | self._is_operation
         is_open = self.is_entry & responds & ~failed & ~is_rejected
+        is_open &= ~self._is_session
         self._fail_requests(self.is_abandoned & is_open[self.entries])
         declined = is_open & is_rejected[self.naming]
         self.outcome[declined] = Outcome.REJECTED
@@ -326,7 +348,7 @@ class RequestColumns:
         )
         is_decisive = failed & (responds | is_resolver) & ~self._is_nested()
         self._fail_requests(is_decisive & is_open[self.entries])
-        self.outcome[failed] = Outcome.FAILED
+        self.outcome[failed & ~self._is_closed] = Outcome.FAILED
         self.outcome[is_rejected | self.is_withdrawn] = Outcome.REJECTED
         self._fail_requests(self.is_abandoned & is_rejected[self.entries])
         self._decide_jobs(responds)
@@ -393,6 +415,7 @@ class RequestColumns:
             return at
         may_be_proxy = (
             self._is_server
+            & ~self._is_session
             & (self._count(self._callers(at)) == 1)
             & (self._count(self.entries[self._is_operation]) == 0)
             & (self._count(self.entries[self._kind == Kind.CLIENT]) <= 1)

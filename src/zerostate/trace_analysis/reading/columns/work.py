@@ -18,6 +18,7 @@ _KIND_OF_WORK: Final = {
     Work.BACKGROUND: WorkKind.BACKGROUND,
     Work.SERVED: WorkKind.REQUEST,
     Work.JOB: WorkKind.JOB,
+    Work.SESSION: WorkKind.SESSION,
 }
 
 

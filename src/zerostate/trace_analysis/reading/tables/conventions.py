@@ -175,6 +175,10 @@ RPC_STATUS: Final = (
 SWITCHING_PROTOCOLS: Final = "101"
 """The span of a request with this status lasts as long as its WebSocket session."""
 
+SCHEME: Final = ("url.scheme", "http.scheme")
+SESSION_SCHEMES: Final = "wss?"
+"""ASGI's instrumentation records the status 200 for a WebSocket, which only its scheme reveals."""
+
 OVERLOAD_STATUSES: Final = ("HTTP 499", "gRPC status 8")
 """A server that marks one of these as an error may well be at fault."""
 
@@ -247,6 +251,13 @@ OFFSET: Final = (
     "messaging.kafka.message.offset",
 )
 MESSAGE_ID: Final = ("messaging.message.id", "messaging.message_id")
+RETRY_REASON: Final = ("celery.retry.reason",)
+RETRY_EXCEPTION: Final = r"^Retry (?:in|at) [^ ]+(?: [0-9][^ ]*)?: ([\w.]+)\(((?s:.*))"
+"""Captures the type and the arguments of the exception in a reason. Valid in Python and RE2.
+
+Celery's instrumentation records no other trace of it. A task that only waits has no exception.
+"""
+
 QUEUE_WAIT_S: Final = "zerostate.queue.wait_s"
 
 # Generative AI, including OpenInference, the Vercel AI SDK and Pydantic AI.

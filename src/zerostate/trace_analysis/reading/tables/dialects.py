@@ -146,6 +146,7 @@ CALLER_LEFT_ERRORS: Final = (
     r"context canceled|operation was canceled$"  # Go
     r"|ClientAbortException|AsyncRequestNotUsableException"  # Tomcat, Spring
     r"|\bClientDisconnect(?:ed)?\b|ResponseAborted"  # Starlette, Werkzeug, Next.js
+    r"|WebSocketDisconnect|ConnectionClosedOK"  # Starlette, websockets
     r"|^(?i:client disconnected|client closed request|request aborted)$"
 )
 """Finds the errors that mean that the caller has closed its connection."""
@@ -162,6 +163,11 @@ DISCONNECT_WORDS: Final = "(?i:499|cancel|abort|clos|connect|pipe|reset|client)"
 
 STREAM_NAMES: Final = "(?:Stream|Tail|Follow|Listen|Chat)(?:ing)?(?:[A-Z][A-Za-z]*)?$|/(?:stream|sse|events)$"
 """Finds the operations that normally last until their caller leaves, besides long polls."""
+
+SESSION_NAMES: Final = (
+    r"(?:Stream(?:ing)?|Watch|Subscribe)(?:[A-Z][A-Za-z]*)?$|/(?:stream|sse)$"
+)
+"""Finds the operations that are sessions if they last `MIN_STREAM_NS`. A wrong match would hide a hang."""
 
 MIN_STREAM_NS: Final = 25 * NS_PER_S
 """A request that its caller ends this late is more likely a stream than a timeout. Spans do not say which."""

@@ -19,7 +19,7 @@ import {
   rejectedRatio,
 } from "../services/format.js";
 import { metricsOf } from "../services/graph.js";
-import { healthCheckFigures, inexactNote, traceLink } from "../services/figure_links.js";
+import { separateFigures, inexactNote, traceLink } from "../services/figure_links.js";
 import { atLeast } from "../services/span_filters.js";
 import { backgroundMark } from "../services/tables.js";
 import { fillGaps } from "../services/steps.js";
@@ -121,8 +121,9 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
     metrics?.rejected
       ? traces(`${formatRatio(rejectedRatio(metrics))} rejected`, "rejected")
       : null,
+    figures?.sessions && h("span", {}, " sessions: ", separateFigures(figures.sessions, range)),
     figures?.healthChecks &&
-      h("span", {}, " health checks: ", healthCheckFigures(figures.healthChecks, range)),
+      h("span", {}, " health checks: ", separateFigures(figures.healthChecks, range)),
   );
   return h(
     "tr",

@@ -28,7 +28,7 @@ const OUTCOMES = ["failed", "rejected", "succeeded"];
 export const ENUM_VALUES = {
   status: ["error", "ok", "unset"],
   kind: ["server", "client", "producer", "consumer", "internal", "unspecified"],
-  "work:kind": ["request", "healthCheck", "job", "background"],
+  "work:kind": ["request", "healthCheck", "job", "session", "background"],
   "work:outcome": OUTCOMES,
   "span:outcome": OUTCOMES,
 };
@@ -52,7 +52,7 @@ export const INTRINSICS = [
   ["kind", "server, client, producer, consumer or internal"],
   ["work:outcome", "of a request or job: failed, rejected or succeeded"],
   ["work:name", "operation of a request or job"],
-  ["work:kind", "request, healthCheck, job or background"],
+  ["work:kind", "request, healthCheck, job, session or background"],
   ["span:outcome", "failed, rejected or succeeded, also without an error status"],
   ["rootServiceName", "service of the root span"],
   ["rootName", "root span name"],

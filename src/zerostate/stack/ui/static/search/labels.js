@@ -21,6 +21,7 @@ const NOUNS = {
   request: "requests",
   healthCheck: "health checks",
   job: "jobs",
+  session: "sessions",
   background: "background work",
 };
 

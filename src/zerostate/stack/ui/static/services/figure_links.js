@@ -78,17 +78,17 @@ export function inexactNote(figures) {
 }
 
 /**
- * Render the rate of a service's health checks, and their failures.
+ * Render the rate of a service's health checks or sessions, and their failures.
  *
- * @param {Figures} checks
+ * @param {Figures} figures
  * @param {Interval} range
  */
-export function healthCheckFigures(checks, range) {
-  const failed = figureLink(`${formatRatio(checks.errorRatio)} failed`, checks, "failed", range);
+export function separateFigures(figures, range) {
+  const failed = figureLink(`${formatRatio(figures.errorRatio)} failed`, figures, "failed", range);
   return h(
     "span",
     {},
-    figureLink(formatRate(checks), checks, "all", range),
-    ...(checks.errors ? [", ", failed] : []),
+    figureLink(formatRate(figures), figures, "all", range),
+    ...(figures.errors ? [", ", failed] : []),
   );
 }

@@ -36,7 +36,7 @@ import { heatMap } from "./heatmap.js";
 import { gapCard, gapNote, getGaps, ofKinds } from "./gaps.js";
 import { nodeId } from "./graph.js";
 import { readView, serviceUrl, viewParams, withParams } from "./urls.js";
-import { figureLink, healthCheckFigures, inexactNote, percentileLink } from "./figure_links.js";
+import { figureLink, separateFigures, inexactNote, percentileLink } from "./figure_links.js";
 import { relatedOperations } from "./related.js";
 import { queriesCard } from "../statements/statements.js";
 import { stepsOf } from "./steps.js";
@@ -172,6 +172,20 @@ function head(page, { service, operation }, range, filters) {
  * @param {Promise<Incidents | null>} events
  */
 function drawDetails(page, scope, range, metrics, events) {
+  /** @type {(noun: string, testId: string, figures: History["sessions"]) => HTMLElement[]} */
+  const apart = (noun, testId, figures) =>
+    figures
+      ? [
+          h(
+            "p",
+            { class: "service-hint", "data-testid": testId },
+            `${noun} are counted separately: `,
+            separateFigures(figures, range),
+            ".",
+          ),
+        ]
+      : [];
+  const sessions = apart("Sessions", "sessions", metrics.sessions);
   if (metrics.background)
     return {
       charts: [
@@ -181,20 +195,11 @@ function drawDetails(page, scope, range, metrics, events) {
           ...metrics.background,
         }),
         hint(BACKGROUND_HINT),
+        ...sessions,
       ],
       analysis: [runtimeMetrics(page, scope.service, range, metrics.steps)],
     };
-  const checks = metrics.healthChecks
-    ? [
-        h(
-          "p",
-          { class: "service-hint", "data-testid": "health-checks" },
-          "Health checks are counted separately: ",
-          healthCheckFigures(metrics.healthChecks, range),
-          ".",
-        ),
-      ]
-    : [];
+  const checks = [...apart("Health checks", "health-checks", metrics.healthChecks), ...sessions];
   if (!metrics.calls)
     return {
       charts: [

@@ -11,7 +11,7 @@ import { rate } from "../base/format.js";
 import { BACKGROUND_HINT, formatMicros, formatRate, formatRatio, rejectedRatio } from "./format.js";
 import { ENDS, durationsOf, metricsOf } from "./graph.js";
 import { serviceUrl } from "./urls.js";
-import { figureLink, healthCheckFigures, percentileLink } from "./figure_links.js";
+import { figureLink, separateFigures, percentileLink } from "./figure_links.js";
 import { fillGaps } from "./steps.js";
 import { sortedTable } from "./table.js";
 
@@ -140,7 +140,7 @@ export function servicesTable(services, range, steps) {
     title: "Health checks",
     isNumber: true,
     by: ({ healthChecks }) => healthChecks?.errorRatio ?? -1,
-    cell: ({ healthChecks }) => (healthChecks ? healthCheckFigures(healthChecks, range) : "–"),
+    cell: ({ healthChecks }) => (healthChecks ? separateFigures(healthChecks, range) : "–"),
   };
   return sortedTable({
     label: "Services",
