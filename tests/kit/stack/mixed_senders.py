@@ -54,6 +54,8 @@ _RESULTS = [
     {"exception": "none"},
     {"target": "otel::tracing"},
     {"celery.state": "SUCCESS"},
+    {"celery.state": "RETRY", "celery.retry.reason": "Retry in 3s: KeyError('a')"},
+    {"celery.state": "RETRY", "celery.retry.reason": "Retry in 3s"},
 ]
 _EVENTS = [
     *[()] * 8,

@@ -37,7 +37,11 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     root_cause,
 )
 from zerostate.trace_analysis.reading.call_status import http_status
-from zerostate.trace_analysis.reading.error_records import exception_in, is_error_event
+from zerostate.trace_analysis.reading.error_records import (
+    exception_in,
+    is_error_event,
+    retried_exception,
+)
 from zerostate.trace_analysis.reading.identities import is_identity
 from zerostate.trace_analysis.reading.named_spans import renamed_to
 from zerostate.trace_analysis.reading.query_text import any_of, field_of, quoted
@@ -47,6 +51,7 @@ from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
 from zerostate.trace_analysis.reading.standard_form import Ending, ending_of
 from zerostate.trace_analysis.reading.tables.conventions import (
     ERROR_TYPE,
+    RETRY_REASON,
     STATUS_KEYS,
     URL,
     first_text,
@@ -126,7 +131,7 @@ class Signature(NamedTuple):
             span.name,
             None if is_logged else span.kind,
             " && ".join(terms[is_logged:]),
-            f"{field} =~ {quoted(pattern)}",
+            _retry_condition(attributes) or f"{field} =~ {quoted(pattern)}",
         )
 
     @property
@@ -139,6 +144,15 @@ class Signature(NamedTuple):
             terms.append(f"name = {quoted(self.name)}")
             terms.append(f"kind = {kind_name(self.kind) or 'unspecified'}")
         return list(filter(None, [*terms, self.error, self.message]))
+
+
+def _retry_condition(attributes: Mapping[str, object]) -> str:
+    """Return the condition for the attempts with the same reason for a retry, if it has an exception."""
+    if (retried := retried_exception(attributes)) is None:
+        return ""
+    kind, arguments = retried
+    pattern = "(?s:.*): " + message_pattern(f"{kind}({arguments})")
+    return f"{field_of(RETRY_REASON[0])} =~ {quoted(pattern)}"
 
 
 def _terms_of_standard_form(row: StoredSpan, stored: StoredSpan) -> Iterator[str]:

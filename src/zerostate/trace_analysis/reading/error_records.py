@@ -1,23 +1,37 @@
 """Attributes, and events and log records at level ERROR, read as the exception that a failed request lacks."""
 
+import re
 from collections.abc import Mapping
+from typing import Final
 
 from zerostate.trace_analysis.reading.call_status import exception_type_of
 from zerostate.trace_analysis.reading.log_messages import message_of
 from zerostate.trace_analysis.reading.tables import conventions as keys
 from zerostate.trace_analysis.reading.tables.conventions import first_of, first_text
 
+_RETRY: Final = re.compile(keys.RETRY_EXCEPTION, re.ASCII)
+
 
 def is_error_event(attributes: Mapping[str, object]) -> bool:
     return first_of(attributes, keys.LOG_LEVEL_FIELDS).upper() in keys.ERROR_LEVELS
 
 
+def retried_exception(attributes: Mapping[str, object]) -> tuple[str, str] | None:
+    """Return the type and the arguments of the exception after which a job is retried."""
+    match = _RETRY.match(first_text(attributes, *keys.RETRY_REASON))
+    return (match[1], match[2].removesuffix(")")) if match else None
+
+
 def exception_in(attributes: Mapping[str, object]) -> tuple[tuple[str, str], ...]:
     """Return the attributes of the exception that those of a span describe, if any."""
+    type_key, message_key, _ = keys.EXCEPTION
+    if retried := retried_exception(attributes):
+        kind, arguments = retried
+        text = re.fullmatch(r"""(['"])(.*)\1,?""", arguments, re.DOTALL)
+        return (type_key, kind), (message_key, text[2] if text else arguments)
     stack_trace = first_text(attributes, *keys.STACK_ATTRIBUTES)
     if not stack_trace:
         return ()
-    type_key, message_key, _ = keys.EXCEPTION
     kind = first_text(attributes, type_key) or exception_type_of(attributes)
     message = first_text(attributes, message_key, keys.ERROR_MESSAGE)
     return tuple(zip(keys.EXCEPTION, (kind, message, stack_trace), strict=True))

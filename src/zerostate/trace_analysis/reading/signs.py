@@ -145,6 +145,10 @@ FEATURES: Final = (
         Feature(matches(field_of(key), escaped(value)), {key: value})
         for key, value in (dialects.RESPONSE_RECORDERS | dialects.SUCCESS_MARKS).items()
     ),
+    Feature(
+        _contains(map(field_of, keys.RETRY_REASON), keys.RETRY_EXCEPTION),
+        {keys.RETRY_REASON[0]: "Retry in 1s: Error()"},
+    ),
     Feature(matches(_SCOPE, dialects.ALWAYS_OK_SCOPES), scope="io.micrometer"),
     Feature(matches(_SCOPE, dialects.RESPONSE_SCOPES), scope="opentelemetry"),
     Feature(
@@ -174,6 +178,7 @@ NOTABLE: Final = any_of(
             *VALUE_KEYS,
             keys.ERROR_TYPE,
             dialects.ERROR_FLAG,
+            *keys.RETRY_REASON,
             *dialects.THROWN,
             *dialects.RESPONSE_RECORDERS,
         ),

@@ -9,6 +9,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from zerostate.trace_analysis.reading.call_status import grpc_status, http_status
+from zerostate.trace_analysis.reading.error_records import retried_exception
 from zerostate.trace_analysis.reading.roles import MAX_NAME_CHARS, is_health_check
 from zerostate.trace_analysis.reading.span_kind import Kind
 from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE
@@ -168,6 +169,8 @@ def _implied_attributes(span: SpanFacts) -> dict[str, object]:
     for key, (mark, value) in keys.MARKED_STATEMENTS.items():
         if span.attributes.get(mark) == value and key in span.attributes:
             implied[keys.STATEMENT[-1]] = span.attributes[key]
+    if span.kind == Kind.CONSUMER and (retried := retried_exception(span.attributes)):
+        implied[table.THROWN[0]] = retried[0]
     return implied
 
 

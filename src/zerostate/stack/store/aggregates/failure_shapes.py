@@ -37,6 +37,7 @@ from zerostate.trace_analysis.reading.service_names import (
 from zerostate.trace_analysis.reading.tables.conventions import (
     MIN_WAIT_NS,
     PEER_KEYS,
+    RETRY_REASON,
     ROUTE,
     STACK_ATTRIBUTES,
     STATUS_KEYS,
@@ -148,7 +149,11 @@ def _hashes(row: StoredSpan) -> list[int]:
         *re.findall(FRAME_LINE, stacktrace),
         *re.findall(ERROR_CLASS, first_text(attributes, STDERR)),
     )
-    message = first_text(exception, "exception.message") or span.status.message
+    message = (
+        first_text(exception, "exception.message")
+        or span.status.message
+        or first_text(attributes, *RETRY_REASON)
+    )
     names = tuple(re.findall(SCHEMA_OBJECT, message))
     by_message = by_frames, names, normalise_message(message), normalise_message(url)
     return [hash(level) % HASH_RANGE for level in (by_operation, by_frames, by_message)]

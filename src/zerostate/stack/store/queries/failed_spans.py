@@ -41,6 +41,7 @@ from zerostate.trace_analysis.reading.service_names import (
 )
 from zerostate.trace_analysis.reading.tables.conventions import (
     MIN_WAIT_NS,
+    RETRY_REASON,
     STACK_ATTRIBUTES,
     URL,
     USER_ID,
@@ -83,6 +84,7 @@ _STORED: Final = (
             *CODE_KEYS,
             *USER_ID,
             *STACK_ATTRIBUTES,
+            *RETRY_REASON,
             "error.type",
             PEER_NAME,
             STDERR,
@@ -216,14 +218,14 @@ def _own_fields(dialect: Dialect, first: Callable[..., str]) -> str:
         service, operation, kind, parent_id IS NULL AS is_root, {callee} AS callee,
         duration_ns >= {MIN_WAIT_NS} AS has_waited, {first(PEER_NAME)} AS peer,
         {url} AS url, {first(*CODE_KEYS)} AS code, {first("error.type")} AS error_type,
-        {first(*STACK_ATTRIBUTES)} AS own_stack,
+        {first(*STACK_ATTRIBUTES)} AS own_stack, {first(*RETRY_REASON)} AS reason,
         {_matches(dialect, first(STDERR), ERROR_CLASS)} AS classes"""
 
 
 def _hashes(dialect: Dialect) -> str:
     hash_of = _FUNCTIONS[dialect][0]
     url = _normalised(dialect, "url", r"\?")
-    message = "coalesce(nullif(thrown_message, ''), status_text)"
+    message = "coalesce(nullif(thrown_message, ''), nullif(status_text, ''), reason)"
     stack_trace = "coalesce(nullif(stacktrace, ''), own_stack)"
     return f"""
         {hash_of}(service, namespace, {_normalised(dialect, "operation")}, kind, is_root,

@@ -63,18 +63,21 @@ SPAN_KEYS: Final = tuple(
             *(*keys.CODE_FILE, *keys.CODE_LINE, *keys.CODE_FUNCTION),
             *keys.NETWORK_KEYS.values(),
             *senders.SUCCESS_MARKS,
+            *keys.RETRY_REASON,
             *SERVER_KEYS,
         )
     )
 )
 
 _MASKS: Final = {
+    **dict.fromkeys(keys.RETRY_REASON, (keys.RETRY_EXCEPTION, r"Retry in 0s: \1()")),
     **dict.fromkeys(GRAPHQL_PATH, (FIELD_NAME, "?")),
     **dict.fromkeys(keys.URL, (r"^(\w+://[^/?#]*)?(?s:.*)", r"\1")),
 }
 """Replacements that remove the arguments of calls."""
 
 _ONLY_VALUES: Final = {
+    **dict.fromkeys(keys.RETRY_REASON, keys.RETRY_EXCEPTION),
     **senders.RESPONSE_RECORDERS,
     senders.ERROR_FLAG: "(?i)^true$",
     **dict.fromkeys(keys.SCHEME, f"^{keys.SESSION_SCHEMES}$"),

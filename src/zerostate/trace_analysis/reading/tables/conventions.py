@@ -258,6 +258,7 @@ RETRY_EXCEPTION: Final = r"^Retry (?:in|at) [^ ]+(?: [0-9][^ ]*)?: ([\w.]+)\(((?
 Celery's instrumentation records no other trace of it. A task that only waits has no exception.
 """
 
+JOB_RESULTS: Final = ("celery.state", *RETRY_REASON)
 QUEUE_WAIT_S: Final = "zerostate.queue.wait_s"
 
 # Generative AI, including OpenInference, the Vercel AI SDK and Pydantic AI.
@@ -507,7 +508,7 @@ def is_outcome(key: str) -> bool:
     """Return whether an attribute or field describes the result of a span."""
     prefixes = "status", "error", "exception", "otel.status"
     suffixes = "status_code", "status_text", "statusMessage"
-    return key.startswith(prefixes) or key.endswith(suffixes)
+    return key.startswith(prefixes) or key.endswith(suffixes) or key in JOB_RESULTS
 
 
 def is_descriptive(key: str) -> bool:
