@@ -74,7 +74,7 @@ def test_exception_in_log_record_locates_origin():
         ),
         (
             {"url.full": "http://pay:80/a", "http.response.status_code": 502},
-            "No response from payments to web: GET /a \N{EN DASH} HTTP 502",
+            "payments returned HTTP 502 to web: GET /a \N{EN DASH} HTTP 502",
         ),
         (
             {

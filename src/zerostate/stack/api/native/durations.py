@@ -164,7 +164,7 @@ def _history(
         "points": [
             {
                 "start": minute * MINUTE_NS // NS_PER_US,
-                **aggregate_red_fields(points[minute], query.seconds(minute)),
+                **aggregate_red_fields(points[minute], query.seconds(minute)),  # type: ignore[typeddict-item]  # an optional key follows
                 "counts": [round(counts[row]) for row in row_range],
             }
             for minute, counts in rows.items()
