@@ -19,7 +19,7 @@ class UserRequests:
     Each array has one element per request of the timeline.
 
     Attributes:
-        rows: Its row of `Signal.OWN`. For the attempts of a job, ``request_failed`` is that of the last.
+        rows: Its row of `Signal.OWN`.
         callers: The index of the request that waits for it, or else its own.
         entries: The index of the user's request to which it belongs.
         is_uncertain: Whether it only stands in for an entry point that recorded no span.
@@ -30,10 +30,7 @@ class UserRequests:
         self.rows: Final = timeline.rows.take(timeline.requests)
         self._index = np.arange(len(self.rows))
         self._ends_s = self.rows["request_start_s"] + self.rows["request_time_s"]
-        receipts = timeline.rows["request"][timeline.of_signal(Signal.RECEIPT)]
-        self._is_message = np.isin(self.rows["request"], receipts)
         self.callers: Final = self._recorded_callers()
-        self._join_attempts()
         is_inner = self._bridge_lost_spans()
         self.is_uncertain: Final = is_inner & (self.callers == self._index)
         self.entries: Final = roots(self.callers)
@@ -74,31 +71,13 @@ class UserRequests:
     def _recorded_callers(self) -> Array:
         rows = self.rows
         callers = find(rows["request"], rows["caller"])
+        receipts = self._timeline.of_signal(Signal.RECEIPT)
         # A producer is affected only if it waits for its consumer, or fails with it.
-        waits = ~self._is_message
+        waits = ~np.isin(rows["request"], self._timeline.rows["request"][receipts])
         waits |= self._ends_s[callers] >= self._ends_s
         waits |= rows["failed"] & rows["request_failed"][callers]
         waits &= (callers >= 0) & ~rows["is_background"][callers]
         return np.where(waits, callers, self._index)
-
-    def _join_attempts(self) -> None:
-        """Make a job that a failed attempt has sent again one request, with the outcome of its last attempt."""
-        rows = self.rows
-        at = np.flatnonzero(self._is_message)
-        senders = find(rows["request"], rows["caller"][at])
-        is_retry = (
-            (senders >= 0)
-            & self._is_message[senders]
-            & rows["request_failed"][senders]
-            & (rows["series"][senders] == rows["series"][at])
-        )
-        at, senders = at[is_retry], senders[is_retry]
-        if not len(at):
-            return
-        self.callers[at] = senders
-        retries = self._index.copy()
-        retries[senders] = at
-        rows["request_failed"] = rows["request_failed"][roots(retries)]
 
     def _bridge_lost_spans(self) -> Array:
         """Attach requests whose calling span was lost to the entry point of their trace.
