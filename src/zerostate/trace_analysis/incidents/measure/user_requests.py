@@ -7,7 +7,10 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    CERTAIN_SHARE,
+    MIN_AFFECTED,
+)
 from zerostate.trace_analysis.reading.columns.arrays import encode, largest_of
 from zerostate.trace_analysis.reading.columns.spans import Array, find, roots, span_keys
 
@@ -20,7 +23,9 @@ class UserRequests:
 
     Attributes:
         rows: Its row of `Signal.OWN`.
-        callers: The index of the request that waits for it, or else its own.
+        is_job: Whether it consumes a message.
+        callers: The index of the request that waits for it, or of the attempt that
+            repeats it, or else its own.
         entries: The index of the user's request to which it belongs.
         is_uncertain: Whether it only stands in for an entry point that recorded no span.
     """
@@ -30,6 +35,8 @@ class UserRequests:
         self.rows: Final = timeline.rows.take(timeline.requests)
         self._index = np.arange(len(self.rows))
         self._ends_s = self.rows["request_start_s"] + self.rows["request_time_s"]
+        self._receipts = timeline.rows.take(timeline.of_signal(Signal.RECEIPT))
+        self.is_job: Final = np.isin(self.rows["request"], self._receipts["request"])
         self.callers: Final = self._recorded_callers()
         is_inner = self._bridge_lost_spans()
         self.is_uncertain: Final = is_inner & (self.callers == self._index)
@@ -71,13 +78,48 @@ class UserRequests:
     def _recorded_callers(self) -> Array:
         rows = self.rows
         callers = find(rows["request"], rows["caller"])
-        receipts = self._timeline.of_signal(Signal.RECEIPT)
+        has_failed = rows["request_failed"]
         # A producer is affected only if it waits for its consumer, or fails with it.
-        waits = ~np.isin(rows["request"], self._timeline.rows["request"][receipts])
-        waits |= self._ends_s[callers] >= self._ends_s
-        waits |= rows["failed"] & rows["request_failed"][callers]
+        # One that succeeds does not undo the failure of its job, whenever it ends.
+        waits = self._ends_s[callers] >= self._ends_s
+        waits &= ~has_failed | has_failed[callers]
+        waits |= ~self.is_job | (rows["failed"] & has_failed[callers])
         waits &= (callers >= 0) & ~rows["is_background"][callers]
-        return np.where(waits, callers, self._index)
+        earlier, later = self._retries(callers)
+        waits[later[callers[later] == earlier]] = False
+        callers = np.where(waits, callers, self._index)
+        # The outcome of a job is that of its last attempt.
+        is_free = ~waits[earlier]
+        callers[earlier[is_free]] = later[is_free]
+        return callers
+
+    def _retries(self, senders: Array) -> tuple[Array, Array]:
+        """Return the indices of the failed attempts of jobs, and of those that follow them.
+
+        Either the message is delivered again, or the attempt sends it anew.
+        """
+        rows, timeline = self.rows, self._timeline
+        sent = timeline.rows["span"][timeline.of_signal(Signal.QUEUE)]
+        receipts = self._receipts[np.isin(self._receipts["span"], sent)]
+        receipts = receipts[
+            np.lexsort([receipts[e] for e in ("start_s", "series", "span")])
+        ]
+        at = find(rows["request"], receipts["request"])
+        is_pair = (receipts["span"][1:] == receipts["span"][:-1]) & (at[1:] != at[:-1])
+        is_pair &= (at[1:] >= 0) & (at[:-1] >= 0)
+        earlier, later = at[:-1][is_pair], at[1:][is_pair]
+        # If a success is followed too, each sending span stands for several messages.
+        is_alike = rows["series"][earlier] == rows["series"][later]
+        batches = rows["series"][earlier[is_alike & ~rows["request_failed"][earlier]]]
+        is_single = np.bincount(batches, minlength=len(timeline.series)) < MIN_AFFECTED
+        is_repeated = is_single[rows["series"][earlier]]
+        resent = np.flatnonzero(self.is_job & (senders >= 0))
+        earlier = np.append(earlier[is_repeated], senders[resent])
+        later = np.append(later[is_repeated], resent)
+        is_retry = rows["request_failed"][earlier] & self.is_job[earlier]
+        is_retry &= rows["series"][earlier] == rows["series"][later]
+        is_retry &= rows["request_start_s"][earlier] < rows["request_start_s"][later]
+        return earlier[is_retry], later[is_retry]
 
     def _bridge_lost_spans(self) -> Array:
         """Attach requests whose calling span was lost to the entry point of their trace.
