@@ -26,11 +26,13 @@ def judge(situation: Situation) -> BoundedHold | None:
     change, around = situation.change, situation.surroundings
     if change.track.series.operation:
         return None
-    if around.calls:
-        is_working = around.continues(around.attempts, of_successes=True)
+    # A message is accepted even if nobody consumes it.
+    calls = {each for each in around.attempts if each.signal is not Signal.RECEIPT}
+    if calls:
+        is_working = around.continues(calls, of_successes=True)
     else:
         is_working = _still_calls(around, change.track.series.service)
-    reason = _REASON(has_callers=bool(around.calls))
+    reason = _REASON(has_callers=bool(calls))
     hold = Hold(RULE, reason, change.alarm_s, is_final=True)
     # The spans of its health checks are missing too.
     return BoundedHold(hold, stop=Stop.WITH_PROBES) if is_working else None

@@ -15,6 +15,11 @@ _REASON: Final = define(
     "No caller tries to reach it{is_alive:?, and it is still running}{is_released:?, since"
     " a release}. Calls that fail or messages that wait would be an incident.",
 )
+_CONSUMER: Final = define(
+    "held_as_consumer",
+    "It consumes messages, so its queues show whether it is needed. If messages wait,"
+    " that is reported as an incident.",
+)
 
 
 @rule
@@ -24,15 +29,18 @@ def judge(situation: Situation) -> BoundedHold | None:
     if not around.calls:
         return None
     operation = change.track.series.operation
+    is_message = [each.signal is Signal.RECEIPT for each in around.calls]
     # One operation follows its callers, and the queue shows a consumer that has stopped.
-    if operation or all(each.signal is Signal.RECEIPT for each in around.calls):
-        hold = Hold("unused", _REASON(), change.alarm_s, is_final=True)
+    if operation or all(is_message):
+        reason = _CONSUMER() if any(is_message) else _REASON()
+        hold = Hold("unused", reason, change.alarm_s, is_final=True)
         return _bounded(hold, is_released=_has_released_caller(situation))
     if around.rates(around.attempts)[1:].any() or not around.continues(around.demand):
         return None
     is_alive = situation.is_alive
     is_released = not is_alive and _has_released_caller(situation)
     reason = _REASON(is_alive=is_alive, is_released=is_released)
+    reason = _CONSUMER() if any(is_message) else reason
     # Its metrics and logs need some time to show whether it is running.
     until_s = max(change.alarm_s, change.start_s + SIGNS_S[0]) + SIGNS_S[1]
     hold = Hold("unused", reason, until_s, is_final=is_alive or is_released)
