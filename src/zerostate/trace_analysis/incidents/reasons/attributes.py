@@ -238,10 +238,7 @@ def _is_version(key: AttributeKey) -> bool:
 
 def is_result(case: Case, key: AttributeKey) -> bool:
     """Return whether an attribute describes a request's outcome, and so cannot explain its failure."""
-    is_span = key.scope == "span"
-    return (
-        case.is_failure and is_span and bool(re.search(conventions.RESULTS, key.name))
-    )
+    return case.is_failure and key.scope == "span" and _is_result_name(key.name)
 
 
 def _is_incidental(case: Case, candidate: Candidate, proof: Confinement) -> bool:
@@ -389,6 +386,13 @@ def _columns(
     case: Case, sample: RequestSample
 ) -> dict[AttributeKey, list[SampledValue]]:
     columns = defaultdict(list)
+    faulty = set(case.sample.affected["span"].tolist())
+    systems = {
+        _system_of(span)
+        for spans in case.spans_of(case.sample.affected)
+        for span in spans
+        if span.key in faulty
+    }
     for at, spans in enumerate(case.spans_of(sample.rows)):
         seen: set[Origin] = set()
         for span in spans:
@@ -396,9 +400,14 @@ def _columns(
                 span.origin.service, span.origin.service
             )
             step = re.sub(ID_IN_NAME, "", span.name[:MAX_TEXT_CHARS])
+            is_bystander = _system_of(span) not in {"", *systems}
             for scope, name, value in _values(
                 span, has_resource=span.origin not in seen
             ):
+                # A call to a healthy database shows only which code the request ran,
+                # unless it returns the data that the request then processes.
+                if is_bystander and scope == "span" and not _is_result_name(name):
+                    continue
                 columns[AttributeKey(service, scope, name)].append(
                     SampledValue(
                         at, step if scope == "span" else "", value, span.origin
@@ -406,6 +415,15 @@ def _columns(
                 )
             seen.add(span.origin)
     return columns
+
+
+def _system_of(span: SpanDetail) -> str:
+    return conventions.first_text(span.attributes, *conventions.DB_SYSTEM)
+
+
+@memoise(max_bytes=10**6)
+def _is_result_name(key: str) -> bool:
+    return bool(re.search(conventions.RESULTS, key))
 
 
 def _flag(attributes: Mapping[str, object]) -> tuple[str, str, object] | None:

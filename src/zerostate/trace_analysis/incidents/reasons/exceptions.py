@@ -66,25 +66,31 @@ def root_exception(case: Case) -> Reasons:
     return None
 
 
-def _claim(fields: Sequence[str]) -> Fact:
-    """Return the exception with its innermost application frame, if it has one."""
-    location = ""
-    if frames := root_cause(*fields).frames:
-        path, function, line, _ = frames[0]
-        position = f"{path}:{line}" if line else path
-        location = shorten_error(" in ".join(filter(None, (position, function))))
-    return fact("exception", error=exception_text(fields), thrown_at=location)
+def _claim(exceptions: Sequence[Sequence[str]], *, is_located: bool = True) -> Fact:
+    """Return the first of similar exceptions, with the line at which all of them were thrown."""
+    locations = {_location(each) for each in set(map(tuple, exceptions))}
+    location = locations.pop() if is_located and len(locations) == 1 else ""
+    return fact("exception", error=exception_text(exceptions[0]), thrown_at=location)
+
+
+def _location(fields: Sequence[str]) -> str:
+    """Return the innermost application frame of an exception, or ''."""
+    if not (frames := root_cause(*fields).frames):
+        return ""
+    path, function, line, _ = frames[0]
+    position = f"{path}:{line}" if line else path
+    return shorten_error(" in ".join(filter(None, (position, function))))
 
 
 def _of_spans(case: Case) -> Reason | None:
     rows, counts = case.sample.affected, Counter[str]()
-    examples: dict[str, Sequence[str]] = {}
+    examples = defaultdict[str, list[Sequence[str]]](list)
     read = 0
     for key, spans in zip(rows["span"].tolist(), case.spans_of(rows), strict=True):
         read += 1 if spans else 0
         if found := nearest_exception(spans, key):
             counts[template := normalise_message(exception_text(found))] += 1
-            examples.setdefault(template, found)
+            examples[template].append(found)
     healthy = [set(_templates(e)) for e in case.spans_of(case.sample.healthy) if e]
 
     def explains(template: str, share: float) -> bool:
@@ -98,11 +104,11 @@ def _of_spans(case: Case) -> Reason | None:
         return None
     proof = case.of_failed(counts[first], read)
     if explains(second, _MIN_SECOND_SHARE):
-        error = exception_text(examples[second])
+        error = exception_text(examples[second][0])
         proof = fact("second_exception", proof=proof, hits=counts[second], error=error)
-    kind, *_ = fields = examples[first]
+    kind, *_ = examples[first][0]
     conditions = [f"event.{conventions.EXCEPTION[0]} = {literal(kind)}"] if kind else []
-    return Reason("exception", _claim(fields), proof, case.query(*conditions))
+    return Reason("exception", _claim(examples[first]), proof, case.query(*conditions))
 
 
 def _of_logs(case: Case) -> Reason | None:
@@ -130,7 +136,9 @@ def _of_logs(case: Case) -> Reason | None:
     covered = len(failed.intersection(traces)) if hits else len(traces)
     if covered < max(MIN_AFFECTED, CERTAIN_SHARE * max(len(failed), len(set(traces)))):
         return None
-    claim = _claim(own[0].exception)
+    # Only one record of each message is read, and another route may throw it elsewhere.
+    operations = {each.series.operation for each in case.alike}
+    claim = _claim([each.exception for each in own], is_located=len(operations) == 1)
     proof = fact(
         "records",
         count=len(traces),

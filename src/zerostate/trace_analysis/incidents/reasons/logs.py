@@ -18,6 +18,7 @@ from zerostate.trace_analysis.incidents.detector.records import (
 )
 from zerostate.trace_analysis.incidents.impact.symptoms import label_of
 from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
+from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.reasons.case import Case, LogPattern, Reasons
 from zerostate.trace_analysis.incidents.reasons.exceptions import (
     MAX_MESSAGE_CHARS,
@@ -116,6 +117,19 @@ def logged_exception(
 
 
 @rule
+def _starts_late(case: Case, pattern: LogPattern) -> bool:
+    """Return whether a message was first logged too long after a fault began to be its reason."""
+    times_s = np.sort(pattern.times_s)
+    if len(times_s) < MIN_AFFECTED:
+        return False
+    start_s = min(each.start_s for each in (case.main, *case.alike))
+    # A periodic message comes up to one interval late, and that of a request at its end.
+    slack_s = ONSET_S + median(np.diff(times_s))
+    slack_s += median(case.main.rows["request_time_s"])
+    return bool(times_s[0] > start_s + slack_s)
+
+
+@rule
 def new_message(case: Case) -> Reasons:
     """Yield a new log message that the affected requests write, or else a new warning."""
     affected = {key for e in case.symptoms for key in e.rows["trace_low"].tolist()}
@@ -140,6 +154,9 @@ def new_message(case: Case) -> Reasons:
         # A service that does not respond logs the exception that ends it outside of requests.
         is_fatal = any(each.exception) and is_unanswered and not is_callers
         is_fatal = is_fatal and not (traces or each.usual)
+        # The end of a process is reported only after the fault that leads to it.
+        if is_related and not (each.is_event or is_fatal):
+            is_related = not _starts_late(case, each)
         is_proven = each.is_event or (
             len(each.traces) >= MIN_AFFECTED
             and (is_fatal or each.evidence >= MIN_PERIOD_EVIDENCE)
