@@ -80,5 +80,5 @@ def were_slow(count, **fields):
     )
 
 
-def have_failed(count, **fields):
-    return expect("harm", count=count, noun="request", state="failed", **fields)
+def have_failed(count, noun="request", **fields):
+    return expect("harm", count=count, noun=noun, state="failed", **fields)

@@ -24,6 +24,7 @@ from zerostate.trace_analysis.incidents.grouping.affected import (
     OperationImpact,
     path_to_entry,
 )
+from zerostate.trace_analysis.incidents.grouping.backlogs import delayed_messages
 from zerostate.trace_analysis.incidents.grouping.group import FaultGroup, consumers
 from zerostate.trace_analysis.incidents.grouping.groups import groups_of
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
@@ -38,7 +39,6 @@ from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, label_of
 from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.saturation import Meters
-from zerostate.trace_analysis.incidents.measure.scales import WAIT
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import (
@@ -156,6 +156,27 @@ class Episode:
     served: float = 0
     counted_changes: tuple[str, ...] = ()
 
+    @property
+    def jobs(self) -> tuple[float, float]:
+        """The parts of `requests` and of `failed_requests` that consume messages."""
+        return (
+            _figure(self.circumstance, "jobs"),
+            _figure(self.circumstance, "failed_jobs"),
+        )
+
+    @property
+    def resumed_s(self) -> float:
+        """When its stopped workers consumed again, or 0."""
+        return _figure(self.evidence, "resumed_s")
+
+    @property
+    def is_backlog(self) -> bool:
+        return self.chart.series.signal is Signal.QUEUE
+
+    @property
+    def has_stopped_workers(self) -> bool:
+        return self.is_backlog and self.mechanism is Mechanism.STOPPED
+
     def may_lead_to_silence(self, start_s: float) -> bool:
         """Return whether this fault can explain why its service's requests stopped at `start_s`.
 
@@ -169,6 +190,19 @@ class Episode:
             or self.failed_share >= CERTAIN_SHARE
             or self.time_s >= LONG_WAIT_S
         )
+
+
+def _figure(statement: Statement, name: str) -> float:
+    value = statement.values.get(name) if isinstance(statement, Fact) else None
+    return value if isinstance(value, int | float) else 0
+
+
+def _with_jobs(circumstance: Fact, affected: Affected) -> Fact:
+    if not affected.jobs:
+        return circumstance
+    return circumstance.revised(
+        circumstance.kind, jobs=affected.jobs, failed_jobs=affected.failed_jobs
+    )
 
 
 def explain_symptoms(
@@ -192,7 +226,7 @@ def explain_symptoms(
     for group, explanation, fault in zip(groups, explanations, faults, strict=True):
         affected = counter.affected(fault)
         if fault.main.series.signal is Signal.QUEUE:
-            affected = _with_messages(timeline, fault, affected)
+            affected = _with_messages(timeline, group, affected)
         episode = replace(
             _episode(timeline, group, explanation, fault, found),
             known_s=known_s,
@@ -200,6 +234,7 @@ def explain_symptoms(
             requests=affected.requests,
             failed_requests=affected.failed,
             served=affected.served,
+            circumstance=_with_jobs(explanation.circumstance, affected),
             is_estimate=affected.is_estimate,
         )
         pairs.append(
@@ -222,6 +257,7 @@ def _case(
         periods=periods_of(own),
         meters=meters,
         failed_traces=affected.failed_traces,
+        backlog=[e for e in _symptoms_of(group) if e.series.signal is Signal.QUEUE],
     )
 
 
@@ -242,16 +278,17 @@ def _fault(timeline: Timeline, group: FaultGroup, main: Symptom) -> Fault:
     return Fault(group.server, main, symptoms, start_s, end_s)
 
 
-def _with_messages(timeline: Timeline, fault: Fault, affected: Affected) -> Affected:
-    """Count the delayed messages of a queue instead of requests."""
-    queue = {"server": fault.subsystem, "signal": Signal.QUEUE}
-    rows = rows_of(
-        timeline, fault.main.series, fault.start_s - STEP_S, fault.end_s, **queue
-    )
-    weights = rows["weight"][rows["time_s"] >= WAIT.limit(fault.main.usual_s)]
+def _with_messages(
+    timeline: Timeline, group: FaultGroup, affected: Affected
+) -> Affected:
+    """Count the delayed messages of a backlog instead of requests, and the failures that it caused."""
+    weights = delayed_messages(timeline, group)["weight"]
+    has_failures = any(each.effect in FAILURES for each in _symptoms_of(group))
+    failed = affected.failed * has_failures
     return affected._replace(
-        requests=float(weights.sum(dtype=float)),
-        failed=0,
+        requests=float(weights.sum(dtype=float)) + failed,
+        failed=failed,
+        failed_jobs=affected.failed_jobs * has_failures,
         served=0,
         is_estimate=bool(weights.max(initial=1) > 1),
     )
@@ -290,7 +327,7 @@ def _episode(
         end_s=max(start_s, end_s),
         alarm_s=alarm_s,
         known_s=timeline.end_s,
-        changes=_followed(own, found, start_s),
+        changes=_followed(_lasting(own, main), found, start_s),
         counted_changes=tuple(sorted({each.key for each in changes})),
         track=change.track,
         effect=main.effect,
@@ -327,12 +364,21 @@ def _healthy_example(
     return Example.of(healthy[-20:]) if len(healthy) else None
 
 
+def _lasting(symptoms: Sequence[Symptom], main: Symptom) -> Sequence[Symptom]:
+    """Omit the slow requests around a backlog, which lasts exactly while messages wait."""
+    if main.series.signal is not Signal.QUEUE:
+        return symptoms
+    return [
+        e for e in symptoms if e.series.signal is Signal.QUEUE or e.effect not in DELAYS
+    ]
+
+
 def _dating(symptoms: Sequence[Symptom], main: Symptom) -> list[Symptom]:
     """Return the affected requests that give a fault its start and end, omitting minor side effects."""
     if main.effect is Effect.SILENT:
         return [main]
     # A silence starts with its last request, which may be long before the fault.
-    timed = [each for each in symptoms if each.effect is not Effect.SILENT]
+    timed = [e for e in _lasting(symptoms, main) if e.effect is not Effect.SILENT]
     if main.is_minor:
         return timed
     return [

@@ -4,7 +4,13 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup, consumers
+from zerostate.trace_analysis.incidents.grouping.backlogs import (
+    delayed_messages,
+    longest_pause,
+    queues_of,
+    workers_of,
+)
+from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.grouping.waiting import (
     concurrency_limit,
     higher_load,
@@ -23,6 +29,7 @@ from zerostate.trace_analysis.incidents.measure.charges import (
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.search.infrastructure import BROKER
 from zerostate.trace_analysis.incidents.search.suspect import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.shared.facts import (
     Fact,
@@ -43,7 +50,6 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 from zerostate.trace_analysis.reading.columns.spans import Array, by_start
 from zerostate.trace_analysis.reading.roles import is_health_check
 
-_MIN_STOP_S: Final = 15
 _HELD_RATIO: Final = 0.9
 _EVIDENCE: Final = {
     **dict.fromkeys(PLACES, "by_place"),
@@ -93,7 +99,10 @@ def explain(timeline: Timeline, group: FaultGroup) -> Explanation:
 def _explain_service(timeline: Timeline, group: FaultGroup) -> Explanation:
     main, server, mechanism, *_ = group.main
     if main.series.signal is Signal.QUEUE:
-        return _queue(timeline, group, main)
+        describe_queue = (
+            _stopped_workers if mechanism is Mechanism.STOPPED else _backlog
+        )
+        return describe_queue(timeline, group, main)
     if main.effect is Effect.SILENT:
         return _silence(timeline, group, main)
     if mechanism is Mechanism.POOL:
@@ -116,7 +125,7 @@ def _explain_service(timeline: Timeline, group: FaultGroup) -> Explanation:
     pressures = tuple(fact(each) for each in proven if each is not Mechanism.BLOCKED)
     return Explanation(
         main,
-        fact("resource", name=group.name),
+        fact("broker") if server == BROKER else fact("resource", name=group.name),
         fact("state", state=state, pressures=pressures),
         fact("detail", symptom=describe(timeline.labels, main)),
         mechanism,
@@ -272,44 +281,45 @@ def _whole(rows: Array) -> Array:
     return by_start(rows)
 
 
-def _queue(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanation:
-    series, names = main.series, consumers(timeline, main)
-    start_s, end_s = group.start_s, group.end_s
-    starts_s = [
-        rows_of(timeline, series, start_s, end_s, service=name, signal=Signal.RECEIPT)
-        for name in names
-    ]
-    ends_s = (rows["start_s"] + rows["request_time_s"] for rows in starts_s)
-    active_s = np.sort(np.concatenate([(start_s, end_s), *ends_s]))
-    longest_s = max(
-        (rows["request_time_s"].max(initial=0) for rows in starts_s), default=0
+def _stopped_workers(
+    timeline: Timeline, group: FaultGroup, main: Symptom
+) -> Explanation:
+    *others, last = queues_of(group.loss)
+    symptom = fact("nothing_consumed", name=last, others=tuple(others))
+    return Explanation(
+        main,
+        fact("resource", name=listed(workers_of(timeline, group.loss) or [last])),
+        "stopped",
+        fact("detail", symptom=symptom),
+        Mechanism.STOPPED,
+        fact("by_no_consumer", resumed_s=longest_pause(timeline, group.loss).resumed_s),
     )
-    # A consumer is also idle while its queue is empty.
-    idle_s = min(np.diff(active_s).max() - longest_s, main.rows["time_s"].max())
-    if idle_s >= (end_s - start_s) / 2:
+
+
+def _backlog(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanation:
+    """Describe messages that waited although workers were running."""
+    series, backlog = main.series, group.loss
+    start_s, end_s = group.start_s, group.end_s
+    late = delayed_messages(timeline, group)
+    time_s = max(late["time_s"].max(initial=0), backlog.rows["time_s"].max())
+    if group.main.mechanism is Mechanism.INSTANCE:
+        place = group.main.place
         return Explanation(
             main,
-            fact("resource", name=listed(names or [series.subsystem])),
-            "stopped",
-            fact("detail", symptom=fact("nothing_consumed", name=series.subsystem)),
-            mechanism=Mechanism.STOPPED,
-            evidence=fact("by_no_consumer"),
+            fact("resource", name=group.name, part=place),
+            "stuck",
+            fact("detail", symptom=fact("kept_messages", time_s=time_s)),
+            Mechanism.INSTANCE,
+            fact("by_place", place=place),
         )
-    sent = rows_of(
-        timeline,
-        series,
-        start_s - BASELINE_S,
-        end_s,
-        server=series.server,
-        signal=Signal.QUEUE,
-    )
+    queue = {"server": series.server, "signal": Signal.QUEUE}
+    sent = rows_of(timeline, series, start_s - BASELINE_S, end_s, **queue)
     waits_s = np.nan_to_num(sent["time_s"]) * (sent["start_s"] >= start_s)
     peak_s = float(sent["start_s"][waits_s.argmax()])
-    # In a sample, most of a consumer's work is missing.
-    has_stopped = idle_s >= _MIN_STOP_S * main.rows["weight"].max()
-    stop = Mechanism.STOPPED, fact("by_idle_consumer", idle_s=idle_s)
+    names, pause = workers_of(timeline, backlog), longest_pause(timeline, backlog)
+    stop = Mechanism.STOPPED, fact("by_idle_consumer", idle_s=pause.idle_s)
     proven = [
-        *([stop] if has_stopped else []),
+        *([stop] if pause.is_proven else []),
         *higher_load(sent, start_s, peak_s, "messages"),
         *(
             e
@@ -317,14 +327,19 @@ def _queue(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanation:
             for e in concurrency_limit(timeline, series, name, start_s, end_s)
         ),
     ]
+    subject = fact("queue", name=series.subsystem)
+    symptom = fact("backlog", time_s=time_s, consumers=tuple(names))
+    if group.server in names:
+        queues = tuple(queues_of(backlog))
+        subject = fact("resource", name=group.server)
+        symptom = fact(
+            "workers_backlog", time_s=time_s, queues=queues, count=len(queues)
+        )
     return Explanation(
         main,
-        fact("queue", name=series.subsystem),
+        subject,
         "backed up",
-        fact(
-            "detail",
-            symptom=fact("backlog", time_s=waits_s.max(), consumers=tuple(names)),
-        ),
+        fact("detail", symptom=symptom),
         proven[0][0] if proven else None,
         fact("sentences", facts=tuple(each for _, each in proven)),
     )

@@ -16,9 +16,10 @@ from zerostate.trace_analysis.incidents.episodes.episode import (
     Episode,
 )
 from zerostate.trace_analysis.incidents.reasons.exceptions import is_response
+from zerostate.trace_analysis.incidents.search.infrastructure import BROKER
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule
-from zerostate.trace_analysis.incidents.shared.facts import Fact
+from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S
 
 _COMPARED_CHARS: Final = 80
@@ -39,6 +40,11 @@ def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
     named = causes_named_by(reasons)
     others = [e for e in episode.causes if all(e.name != new.name for new in named)]
     episode = replace(episode, causes=[*named, *others][:MAX_CAUSES])
+    if any(each.name == BROKER for each in named):
+        # The service only shows the outage, which its other clients then share.
+        episode = replace(
+            episode, subsystem=BROKER, subject=fact("broker"), state="unreachable"
+        )
     marked = list(reasons)
     has_failure = isinstance(episode.circumstance, Fact) and episode.circumstance.has(
         "failure"

@@ -80,6 +80,7 @@ class Affected(NamedTuple):
     Attributes:
         served: All that entered the same services during the episode.
         failed_traces: The ``trace_low`` of the failed ones.
+        jobs: The part of `requests` that consumes messages.
     """
 
     operations: list[OperationImpact]
@@ -88,6 +89,8 @@ class Affected(NamedTuple):
     served: float
     is_estimate: bool
     failed_traces: Array
+    jobs: float
+    failed_jobs: float
 
 
 @final
@@ -144,7 +147,13 @@ class ImpactCounter:
         starts_s = rows["start_s"]
         first_s = starts_s[is_counted].min(initial=fault.start_s)
         is_during = is_affected | ((starts_s >= first_s) & (starts_s <= fault.end_s))
-        is_beside = self._in_services_of(is_counted) & is_user & is_during
+        is_beside = self._in_services_of(is_counted) & is_during
+        if users.is_job[is_counted].all():
+            # Their number does not depend on whether their senders waited.
+            is_retried = rows["series"][users.callers] == rows["series"]
+            is_beside &= users.is_job & (is_user | ~is_retried)
+        else:
+            is_beside &= is_user
         return Affected(
             operations=self._operations(is_user, is_affected, has_failed, is_during),
             requests=self._weight(is_counted),
@@ -154,6 +163,8 @@ class ImpactCounter:
                 is_uncertain or rows["weight"][is_counted].max(initial=1) > 1
             ),
             failed_traces=rows["trace_low"][is_counted & has_failed],
+            jobs=self._weight(is_counted & users.is_job),
+            failed_jobs=self._weight(is_counted & has_failed & users.is_job),
         )
 
     def _weight(self, is_counted: Array) -> float:

@@ -3,7 +3,10 @@
 from collections import defaultdict
 from collections.abc import Sequence
 
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup, consumers
+import numpy as np
+
+from zerostate.trace_analysis.incidents.grouping.backlogs import workers_of
+from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.impact.losses import is_similar
 from zerostate.trace_analysis.incidents.impact.network_faults import (
     is_of_network,
@@ -16,6 +19,7 @@ from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
+    CERTAIN_SHARE,
     IMMEDIATE_S,
     LONG_WAIT_S,
     MIN_AFFECTED,
@@ -44,17 +48,22 @@ def attach_consequences(
 
     waiting = {id(group): waiting_for(group) for group in groups}
     spans_s = {id(group): (group.start_s, group.end_s) for group in groups}
+
+    def is_consequence(cause: FaultGroup, group: FaultGroup) -> bool:
+        start_s, end_s = spans_s[id(cause)]
+        if group.start_s > end_s + ONSET_S / 2 or any(
+            cause is each for each in group.with_explained()
+        ):
+            return False
+        if group.start_s >= start_s - ONSET_S - _uncertainty_s(group) and _explains(
+            timeline, cause, group, waiting[id(cause)]
+        ):
+            return True
+        return cause.is_backlog and _accompanies_backlog(timeline, cause, group)
+
     tops = []
     for group in sorted(groups, key=lambda each: -each.start_s):
-        causes = [
-            cause
-            for cause in groups
-            if spans_s[id(cause)][0] - ONSET_S - _uncertainty_s(group)
-            <= group.start_s
-            <= spans_s[id(cause)][1] + ONSET_S / 2
-            and not any(cause is each for each in group.with_explained())
-            and _explains(timeline, cause, group, waiting[id(cause)])
-        ]
+        causes = [cause for cause in groups if is_consequence(cause, group)]
         if causes:
             min(causes, key=lambda c: abs(c.start_s - group.start_s)).explained.append(
                 group
@@ -183,6 +192,55 @@ def _explains_peer(
     )
 
 
+def _accompanies_backlog(
+    timeline: Timeline, backlog: FaultGroup, group: FaultGroup
+) -> bool:
+    """Return whether a slowdown of a backlog's senders or workers results from it.
+
+    Most of the delay must occur during the backlog. Its ends prove nothing, because
+    these requests may always have been slow now and then.
+    """
+    if group.is_backlog or not group.loss.is_delay or group.has(Mechanism.DEPLOYMENT):
+        return False
+    rows, delays_s = group.loss.distinct
+    is_during = (rows["start_s"] >= backlog.start_s - ONSET_S) & (
+        rows["start_s"] <= backlog.end_s + ONSET_S
+    )
+    if delays_s[is_during].sum() < CERTAIN_SHARE * delays_s.sum():
+        return False
+    services = {each.series.service for each in group.symptoms}
+    if services.isdisjoint(workers_of(timeline, backlog.loss)):
+        return _waits_for_jobs(backlog, group)
+    return _catches_up(backlog, group)
+
+
+@rule
+def _waits_for_jobs(backlog: FaultGroup, group: FaultGroup) -> bool:
+    """Return whether the slow requests in `group` wait for the jobs of a backlog.
+
+    Such a wait has no span, or is a call to the store of the results.
+    """
+    senders = {each.series.service for each in backlog.symptoms}
+    has_sent = np.isin(group.loss.rows["request"], backlog.loss.rows["request"])
+    return bool(
+        group.start_s <= backlog.start_s + AFTERMATH_S
+        and group.loss.delay_s <= 2 * backlog.loss.delay_s
+        and (group.server in senders or has_sent.mean() >= CERTAIN_SHARE)
+    )
+
+
+@rule
+def _catches_up(backlog: FaultGroup, group: FaultGroup) -> bool:
+    """Return whether workers are only slower because they resume with a full queue."""
+    rows = backlog.loss.rows
+    resumed_s = float((rows["start_s"] + rows["time_s"]).min())
+    return (
+        group.start_s > backlog.start_s + ONSET_S
+        and abs(group.start_s - resumed_s) <= ONSET_S
+        and group.loss.is_far_milder(backlog.loss)
+    )
+
+
 def _explains_backlog(
     timeline: Timeline, cause: FaultGroup, group: FaultGroup, waiting: set[str]
 ) -> bool:
@@ -194,7 +252,8 @@ def _explains_backlog(
         return False
     # A producer that was held up sends its messages at once when it is released.
     is_released = abs(group.start_s - cause.end_s) <= IMMEDIATE_S
-    ends = consumers(timeline, first) + ([first.series.service] if is_released else [])
+    ends = workers_of(timeline, group.loss)
+    ends += [first.series.service] if is_released else []
     # A consumer that does not resume after the cause has ended is another incident.
     resumed_s = (first.rows["start_s"] + first.rows["time_s"]).min()
     return bool(resumed_s <= cause.end_s + QUIET_S) and not waiting.isdisjoint(ends)

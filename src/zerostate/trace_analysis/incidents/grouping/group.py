@@ -123,6 +123,10 @@ class FaultGroup:
     def is_silence(self) -> bool:
         return all(each.effect is Effect.SILENT for each in self.symptoms)
 
+    @property
+    def is_backlog(self) -> bool:
+        return all(each.series.signal is Signal.QUEUE for each in self.symptoms)
+
     def is_beside(self, other: "FaultGroup") -> bool:
         """Return whether this fault starts amid `other`, in different operations of the same services."""
         own, others = ({e.series[1:3] for e in each.symptoms} for each in (self, other))

@@ -4,6 +4,10 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from zerostate.trace_analysis.incidents.grouping.backlogs import (
+    join_backlogs,
+    with_blamed_workers,
+)
 from zerostate.trace_analysis.incidents.grouping.consequences import attach_consequences
 from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.grouping.harmless import hold_rule_of
@@ -48,7 +52,10 @@ def groups_of(
         for loss in losses_of(timeline, period)
     }
     suspects = search(timeline, list(periods), meters)
-    groups = attach_consequences(timeline, _by_cause(timeline, suspects, periods))
+    groups = join_backlogs(timeline, _by_cause(timeline, suspects, periods))
+    groups = [
+        with_blamed_workers(timeline, e) for e in attach_consequences(timeline, groups)
+    ]
     for group in groups:
         own = [each for member in group.with_explained() for each in member.symptoms]
         group.hold_rule = hold_rule_of(timeline, own)

@@ -187,11 +187,19 @@ class Incident:
             and not each.track.series.operation
             and self.main.effect is Effect.SILENT
         )
+        if self.main.has_stopped_workers and not self.resumed_s:
+            return Severity(is_failing=True, failed_share=1)
         return Severity(
             self.main.effect not in DELAYS or failed >= thresholds.MIN_BASELINE,
             min(1, max([sum(each.failed_share for each in latest), *missing])),
             sum(each.delay_s for each in latest),
         )
+
+    @property
+    def resumed_s(self) -> float:
+        """When its stopped workers consumed again, or 0, also if they have stopped repeatedly."""
+        is_single = sum(each.has_stopped_workers for each in self.episodes) == 1
+        return self.main.resumed_s if is_single else 0
 
     @cached_property
     def topic(self) -> str:

@@ -219,6 +219,8 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
         or episode.is_minor
         or is_similar(episode.time_s, last.time_s)
     )
+    # Stopped workers and a stuck one are different faults.
+    is_alike &= not episode.is_backlog or episode.state == last.state
     is_same_signal = episode.chart.series.signal is last.chart.series.signal
     return is_alike and is_same_signal and (bool(shared) or episode.track == last.track)
 

@@ -77,13 +77,16 @@ def judge(incident: Incident, earlier: Sequence[Incident]) -> Hold | None:
     if incident.requests[0] <= _FEW_REQUESTS:
         # The period also includes the wait of its last request.
         limit_s = max(limit_s, _MAX_SMALL_S + min(incident.main.time_s, QUIET_S))
-    if incident.main.mechanism in PLACES:
-        # Other instances were healthy meanwhile, so this is no hiccup of the whole host.
+    main = incident.main
+    if main.mechanism in PLACES or main.has_stopped_workers:
+        # Other processes were healthy meanwhile, so this is no hiccup of the whole host.
         limit_s = QUIET_S
     total_s = sum(end_s - start_s for start_s, end_s in incident.periods_s)
     # Stalls in quick succession are one incident, and add up to an intermittent fault.
     if _longest_s(incident) > limit_s or total_s > MIN_AFFECTED * limit_s:
-        return _scattered(incident)
+        # However few they are, these waits are an outage for their users.
+        is_severe = main.has_stopped_workers or main.time_s >= _MAX_SMALL_S
+        return None if is_severe else _scattered(incident)
     reason = _REASON(count=len(lengths_s), length_s=limit_s)
     until_s = incident.periods_s[-1][0] + limit_s
     return Hold(_RULE, reason, until_s, is_listed=True)

@@ -3,6 +3,7 @@
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
+from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.timeline import field_of
 from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons, literal
@@ -56,13 +57,16 @@ def blamed_value(case: Case) -> Reasons:
             for key in ORIGIN_KEYS[name]
             for each in values
         )
-        yield Reason(
-            name,
-            fact("served_by", place=case.suspect.place),
-            case.counts(proof or _of_all(case, name), is_sample=False),
-            case.query(f"({' || '.join(tests)})"),
-            is_stated=True,
-        )
+        condition = f"({' || '.join(tests)})"
+        if proof and case.main.series.signal is Signal.QUEUE:
+            # A job need not be in the trace of its sender.
+            counts = fact("of_instances", **proof.counts)
+            query = EvidenceQuery("traces", f"{{ {condition} }}")
+        else:
+            counts = case.counts(proof or _of_all(case, name), is_sample=False)
+            query = case.query(condition)
+        claim = fact("served_by", place=case.suspect.place)
+        yield Reason(name, claim, counts, query, is_stated=True)
     else:
         return unmet("the search blamed no version, place, cache or name resolution")
     return None

@@ -126,6 +126,8 @@ class Case:
     logs: Sequence[LogPattern] = ()
     failed_traces: Array | None = None
     """The ``trace_low`` of the user requests that an incident counts as failed."""
+    backlog: Sequence[Symptom] = ()
+    """The messages that waited, as the fault itself or as its consequence."""
 
     @property
     def main(self) -> Symptom:
@@ -181,7 +183,8 @@ class Case:
         server, parts = self.suspect.server, [np.empty(0, int)]
         for each in self.symptoms:
             is_callee = each.series.service != server == each.series.server
-            is_callee &= each.series.signal in (Signal.TRANSIT, Signal.QUEUE)
+            is_callee &= each.series.signal is Signal.TRANSIT
+            is_callee |= each.series.signal is Signal.QUEUE
             parts.append(each.rows["callee" if is_callee else "origin"])
         codes = np.concatenate(parts)
         if codes.max(initial=-1) < 0:
@@ -246,6 +249,14 @@ class Case:
             return False
         return not np.isin(self.sample.affected["trace_low"], self.failed_traces).all()
 
+    @cached_property
+    def _are_jobs(self) -> bool:
+        """Whether all sampled affected requests consume messages."""
+        timeline = self.timeline
+        jobs = timeline.rows["request"][timeline.of_signal(Signal.RECEIPT)]
+        requests = self.sample.affected["request"]
+        return bool(len(requests) and np.isin(requests, jobs).all())
+
     def counts(self, found: Confinement, *, is_sample: bool = True) -> Fact:
         requests = self.sample.requests
         is_other = ~requests.is_affected & (
@@ -256,6 +267,7 @@ class Case:
         return fact(
             "contrast",
             **found.counts,
+            are_jobs=self._are_jobs,
             is_failure=self.is_failure and not is_rejected,
             is_rejected=is_rejected,
             is_handled=self._is_handled,
@@ -264,13 +276,13 @@ class Case:
             is_against_past=found.is_against_past and is_past,
         )
 
-    def of_failed(self, hits: int, size: int, noun: str = "requests") -> Fact:
+    def of_failed(self, hits: int, size: int, noun: str = "") -> Fact:
         is_sampled = self.is_sampled(self.sample.requests.is_affected)
         return fact(
             "of_failed",
             hits=hits,
             size=size,
-            noun=noun,
+            noun=noun or ("jobs" if self._are_jobs else "requests"),
             is_handled=self._is_handled,
             is_rejected=self.main.effect is Effect.REJECTING,
             is_sampled=is_sampled,

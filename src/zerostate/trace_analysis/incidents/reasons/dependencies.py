@@ -15,10 +15,26 @@ from zerostate.trace_analysis.incidents.reasons.exceptions import (
     exception_text,
     nearest_exception,
 )
+from zerostate.trace_analysis.incidents.search.infrastructure import (
+    BROKER,
+    UNREACHABLE_ERRORS,
+)
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 
 _WORD: Final = re.compile(r"\w+(?:[.-]\w+)*")
+
+_BROKER_CLIENTS: Final = re.compile(
+    r"(?:node_modules/|-packages/|/gems/)"
+    r"(?P<package>kombu|amqp|amqplib|pika|aio_pika|aiormq|bunny|kafka|aiokafka|kafkajs"
+    r"|confluent_kafka|rdkafka|nats|rq|bullmq|bull|sidekiq)(?:/|-\d)"
+    r"| (?P<namespace>org\.apache\.kafka|com\.rabbitmq|Confluent\.Kafka|RabbitMQ\.Client)\."
+)
+_TRANSPORTS: Final = re.compile(
+    r"/lib/python[\d.]+/(?!\w+-packages/)|/lib/ruby/[\d.]+/|^node:| (?:java|sun|jdk|System)\."
+    r"|(?:node_modules/|-packages/|/gems/)(?:(?:io)?redis|connection_pool)\b"
+)
+"""Matches the frames through which a broker's client reaches the network."""
 
 
 @rule
@@ -47,6 +63,10 @@ def named_dependency(case: Case, error: Reason) -> Reasons:
     if not named:
         kind, raiser = "driver", _raiser(exceptions)
         named = [each for each in subsystems if _is_driver(raiser, each)]
+    if not named and (package := _broker_client(quoted, exceptions or logged)):
+        claim = fact("broker_client", package=package)
+        yield error._replace(kind="dependency", claim=claim, cause=BROKER)
+        return None
     if len(named) != 1:
         return unmet("the error does not name exactly one dependency", named=len(named))
     [server] = named
@@ -116,6 +136,28 @@ def _raiser(exceptions: Sequence[Sequence[str]]) -> str:
         innermost = next((each.frames[0] for each in chain if each.frames), None)
         frames[f"{innermost.path} {innermost.function}" if innermost else ""] += 1
     return next((e for e, count in frames.items() if 2 * count > frames.total()), "")
+
+
+@rule
+def _broker_client(error: str, exceptions: Sequence[Sequence[str]]) -> str:
+    """Return the client library that failed to reach a broker in most failures, or ''.
+
+    Only the innermost frames count, because such a library also calls every job.
+    """
+    if not re.search(UNREACHABLE_ERRORS, error):
+        return ""
+    clients = Counter[str]()
+    for stack_trace, count in Counter(each[-1] for each in exceptions).items():
+        frames = (
+            f"{frame.path} {frame.function}".replace("\\", "/")
+            for thrown in parse_stack_trace(stack_trace)
+            for frame in thrown.frames
+        )
+        raiser = next((each for each in frames if not _TRANSPORTS.search(each)), "")
+        if match := _BROKER_CLIENTS.search(raiser):
+            clients[match["package"] or match["namespace"]] += count
+    is_majority = 2 * clients.total() > len(exceptions)
+    return clients.most_common(1)[0][0] if is_majority else ""
 
 
 def _is_driver(frame: str, server: str) -> bool:

@@ -1,13 +1,14 @@
 """The rules that find the reasons for a fault, in the order in which those are reported."""
 
-from collections.abc import Callable, Iterator, Sequence
-from typing import Final
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final, cast
 
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.impact.network_descriptions import (
     failure_behind,
 )
 from zerostate.trace_analysis.incidents.impact.network_faults import is_of_network
+from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.saturation import EXPORT_INTERVAL_S
 from zerostate.trace_analysis.incidents.reasons.attributes import shared_value
 from zerostate.trace_analysis.incidents.reasons.blamed import blamed_value
@@ -31,15 +32,21 @@ from zerostate.trace_analysis.incidents.reasons.surges import (
     surge,
 )
 from zerostate.trace_analysis.incidents.reasons.tables import slow_table
+from zerostate.trace_analysis.incidents.reasons.workers import occupying_job
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
-from zerostate.trace_analysis.incidents.shared.facts import fact
-from zerostate.trace_analysis.incidents.shared.thresholds import BASELINE_S, ONSET_S
+from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
+from zerostate.trace_analysis.incidents.shared.thresholds import (
+    BASELINE_S,
+    MOST_SHARE,
+    ONSET_S,
+)
 from zerostate.trace_analysis.reading.tables import conventions
 
 MAX_REASONS: Final = 6
 
 SOURCES: Final[Sequence[Callable[[Case], Iterator[Reason]]]] = (
     poison_message,
+    occupying_job,
     blamed_value,
     shared_value,
     surge,
@@ -74,7 +81,24 @@ def reasons_of(case: Case) -> list[Reason]:
     # That a crashing service refuses its callers says nothing about why it crashes.
     if "restarts" in found and case.main.series.service != case.suspect.server:
         found.pop("exception", None)
+    if "attribute" in found and _is_weaker(found["attribute"], found):
+        found["attribute"] = found.pop("attribute")
     return list(found.values())[:MAX_REASONS]
+
+
+@rule
+def _is_weaker(attribute: Reason, found: Mapping[str, Reason]) -> bool:
+    """Return whether a shared value separates the requests less clearly than their table or lock.
+
+    Those explain at least `MOST_SHARE` of the delay, and are found with fewer requests.
+    """
+    if not isinstance(proof := attribute.proof, Fact):
+        return False
+    hits, size, other_hits, others = (
+        cast("int", proof.values[name]) for name in Confinement._fields[:4]
+    )
+    is_clear = hits / size - other_hits / others >= MOST_SHARE
+    return not is_clear and not found.keys().isdisjoint(("table", "blocker"))
 
 
 def _with_period(case: Case, reason: Reason) -> Reason:

@@ -83,6 +83,7 @@ _SOURCES: Final = (
     _Source(_peers, is_conclusive=True),
     _Source(_each(callers.lack_of_descriptors), is_conclusive=True),
     _Source(_each(releases.release)),
+    _Source(_each(infrastructure.broker), is_conclusive=True),
     _Source(infrastructure.cache_misses, is_conclusive=True),
     _Source(_each(callers.starvation), is_conclusive=True),
     _Source(_each(callers.saturation)),

@@ -1,4 +1,4 @@
-"""The causes that lie between services and their callees: relays, name resolution and caches."""
+"""The causes that lie between services and their callees: relays, DNS, brokers and caches."""
 
 from collections.abc import Iterator, Sequence
 from itertools import product
@@ -33,6 +33,14 @@ from zerostate.trace_analysis.reading.columns.spans import Array
 from zerostate.trace_analysis.reading.tables import conventions
 
 NAME_RESOLUTION: Final = "name resolution"
+BROKER: Final = "message broker"
+"""Its name as a cause. The spans of messages are named after their queue, not their server."""
+
+UNREACHABLE_ERRORS: Final = (
+    r"(?i)connect|ECONN|broken pipe|timed? ?out|unreachable|unavailable|not available"
+    r"|no ?brokers|transport failure"
+)
+"""Matches the errors of a client that cannot reach its server, whatever it sends."""
 
 
 _MIN_MISS_RISE: Final = 0.3
@@ -59,6 +67,19 @@ def name_resolution(scene: Scene, loss: Loss) -> SuspectedCause | None:
     if len({host_of(each.series.server) for each in failed}) <= 1:
         return None
     return SuspectedCause(symptom, NAME_RESOLUTION, Mechanism.NAME_RESOLUTION)
+
+
+@rule
+def broker(scene: Scene, loss: Loss) -> SuspectedCause | None:
+    """Blame the broker if messages cannot be sent, because it cannot be reached."""
+    timeline, symptom = scene.timeline, loss.core.main
+    if not fails_with(timeline, symptom, UNREACHABLE_ERRORS):
+        return None
+    is_queue = any(
+        (each.signal, each.server) == (Signal.QUEUE, symptom.series.server)
+        for each in timeline.series
+    )
+    return SuspectedCause(symptom, BROKER) if is_queue else None
 
 
 @rule

@@ -28,6 +28,7 @@ _SUBJECTS: Final = {
     "owner": "{name}{instance:? instance {instance:short}}",
     "network": "The network of {name}",
     "queue": "The queue {name}",
+    "broker": "The message broker",
     "pool": "{name}'s connection pool",
     "relay": "The relay{name:? {name}}",
     "connection": "The connection to {name}",
@@ -67,7 +68,9 @@ _SYMPTOMS: Final = {
     "no_requests": "it served {has_strays:?almost }no requests",
     "only_probes": "it served only health checks",
     "no_runs": "{operation} has stopped running every {period_s:time}",
-    "nothing_consumed": "it consumed nothing from the queue {name}",
+    "nothing_consumed": "it consumed nothing from the queue{others:?s} {others:names}{others:? and }{name}",
+    "kept_messages": "messages waited there up to {time_s:time}, while other instances worked",
+    "workers_backlog": "messages waited up to {time_s:time} in the queue{count:s} {queues:and}",
     "backlog": "messages waited up to {time_s:time} for {consumers:and}",
     "new_error_log": 'it started to log "{template:short}"',
     "log_deviation": '{operation} {is_missing:?stopped}{is_missing:^started} logging "{template}"',
@@ -84,6 +87,8 @@ _SUMMARIES: Final = {
     "then_failing": ", and {is_ongoing:?{count:has} since been}{is_ongoing:^then}"
     " {is_rejected:?rejecting requests}{is_rejected:^failing}"
     " for {is_minimum:?at least }{length_s:length}",
+    "then_backlog": ", and {is_ongoing:?has since been working}{is_ongoing:^then worked}"
+    " off a backlog for {is_minimum:?at least }{length_s:length}",
     "later": "Later, {symptom}.",
     "predicate": "{is_ongoing:?{count:is}}{is_ongoing:^{count:was}} {state}"
     "{is_release:? after its deployment}{has_failures:?, with " + _FAILURES + "}",
@@ -103,8 +108,9 @@ _SUMMARIES: Final = {
     "{slow:? and {slow:,} {slow:was} slow}.",
     "never_ended": "; " + _ABOUT + "{count:,} request{count:s} did not end.",
     "harm": "{is_estimate:?About }{count:,}{total:? of {total:,} {noun}{total:s}}{total:^ {noun}{count:s}}"
-    " {is_passive:?{count:was} }{state}{or_rejected:? or {count:was} rejected}"
+    "{has_jobs:? and jobs} {is_passive:?{count:was} }{state}{or_rejected:? or {count:was} rejected}"
     "{slow:?, and {slow:,} {slow:was} slow}"
+    "{delayed:?, and {delayed:,} message{delayed:s} {delayed:was} delayed}"
     "{others:?, and {others:,} more {others:was} affected}.",
     "no_reason": "The underlying reason is unknown.",
     "reason": "{claim} ({proof})",
@@ -150,6 +156,8 @@ _REASONS: Final = {
     "exception": "The root exception is {error:error}",
     "dependency": "The error names the address of {name}",
     "driver": "The error was raised by the driver of {name}",
+    "broker_client": "The error was raised by the broker's client, {package:short}",
+    "job": "{operation:short} occupied the workers, so messages waited up to {time_s:time}",
     "line": "The added time is spent at {location:short}{source:?: {source}}",
     "log": '{service:?{service} logged}{service:^Kubernetes reported} "{message:error}"{error:? with {error:error}}',
     "peer": "The requester recorded: {message:short}",
@@ -177,7 +185,7 @@ _PROOFS: Final = {
     "contrast": "{hits:,} of {size:,} "
     + _SAMPLED
     + _STATE
-    + " requests, and {other_hits:,} of {others:,} {are_others_sampled:?sampled }"
+    + " {are_jobs:?jobs}{are_jobs:^requests}, and {other_hits:,} of {others:,} {are_others_sampled:?sampled }"
     "{is_against_past:?earlier ones}{is_against_past:^others}",
     "of_failed": "{hits:,} of {size:,} "
     + _SAMPLED
@@ -217,6 +225,10 @@ _PROOFS: Final = {
     "route_time": "{count:,} "
     + _SAMPLED
     + "requests took {share:percent} of its time, instead of {usual:percent}",
+    "job_time": "{count:,} "
+    + _SAMPLED
+    + "job{count:s} took {share:percent} of their time, instead of {usual:percent}",
+    "of_instances": "{hits:,} of {size:,} late messages, and none of the {others:,} jobs that began meanwhile",
     "client_time": "{count:,} requests took {share:least} of its time, and none of {others:,} sampled earlier ones has that value",
 }
 

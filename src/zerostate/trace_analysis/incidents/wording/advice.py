@@ -27,6 +27,8 @@ _BY_CLAIM: Final = {
     "line": "Review that line, and what it calls.",
     "dependency": _REACHABLE,
     "peer": "Check the state of {cause}, and read its log.",
+    "broker_client": "Check that the message broker is running and reachable, and read its log.",
+    "job": "Find out why those jobs take so long, or give them workers of their own.",
     "retries": "Limit the retries, and add a backoff.",
     "poison_message": _MESSAGE,
     "blocked_partition": _MESSAGE,

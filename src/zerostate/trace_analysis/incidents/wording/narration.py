@@ -23,6 +23,7 @@ from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.facts import (
     Fact,
     Statement,
+    Value,
     fact,
     shorten_error,
 )
@@ -64,11 +65,24 @@ def harm_of(incident: Incident) -> Fact | None:
     if not isinstance(consequence, Fact):
         return None
     verb = {"failed": "failed", "never_ended": "did not end"}.get(consequence.kind)
-    values = {"noun": "request", "state": verb, **consequence.values}
+    values = {**_unit(incident), "state": verb, **consequence.values}
     first, *others = incident.counted
     is_counted = not (others or incident.outlasts_spans or incident.is_estimate)
     total = round(first.served) if is_counted else 0
     return fact("harm", **values, total=total, is_passive=not verb)
+
+
+def _unit(incident: Incident) -> dict[str, Value]:
+    """Return whether the first figure of an incident counts requests, jobs or both."""
+    jobs, total = 0.0, 0.0
+    for each in incident.counted:
+        jobs += each.jobs[incident.requests[1] > 0]
+        total += each.failed_requests if incident.requests[1] else each.requests
+    if incident.main.is_backlog and not incident.requests[1]:
+        return {}
+    if jobs and jobs >= total:
+        return {"noun": "job"}
+    return {"noun": "request", "has_jobs": jobs > 0}
 
 
 def _with_exception(statement: Statement, reasons: Sequence[Reason]) -> Statement:
@@ -113,6 +127,11 @@ def lead_of(incident: Incident, status: Status) -> Fact:
         is_minimum=status in (Status.ADOPTED, Status.NO_DATA),
         is_rejected=only_rejects(incident),
     )
+    then = stage("then_failing", length_s=after_s) if after_s else None
+    if resumed_s := incident.resumed_s:
+        if end_s - resumed_s >= STEP_S or status is Status.ONGOING:
+            then = stage("then_backlog", length_s=end_s - resumed_s)
+        end_s = resumed_s
     lead = stage(
         "lead",
         subject=main.subject,
@@ -121,11 +140,11 @@ def lead_of(incident: Incident, status: Status) -> Fact:
         slow_s=slow_s,
         is_amid=end_s < incident.end_s,
         before_s=before_s,
-        then=stage("then_failing", length_s=after_s) if after_s else None,
+        then=then,
         is_intermittent=has_paused
         or sum(a < end_s and b > start_s for a, b in incident.periods_s) > 1,
     )
-    return lead.revised("lead", is_ongoing=False, is_minimum=False) if after_s else lead
+    return lead.revised("lead", is_ongoing=False, is_minimum=False) if then else lead
 
 
 def _resumed_s(changes: Sequence[Change]) -> float:
@@ -176,12 +195,14 @@ def _consequence(incident: Incident) -> Statement:
     if failed and effect is Effect.HANGING:
         return counted("never_ended")
     if failed and (outcome := outcome_of(incident)) != "rejected":
-        others = {"slow" if effect in DELAYS else "others": requests - failed}
+        rest = "slow" if effect in DELAYS else "others"
+        others = {"delayed" if incident.main.is_backlog else rest: requests - failed}
         return counted("failed", or_rejected=outcome != "failed", **others)
-    noun, state = "request", "slow" if effect in DELAYS else "affected"
+    noun = str(_unit(incident).get("noun"))
+    state = "slow" if effect in DELAYS else "affected"
     if effect is Effect.LOGGING:
         noun, state = "record", "logged"
-    elif incident.main.chart.series.signal is Signal.QUEUE:
+    elif incident.main.is_backlog and not failed:
         noun, state = "message", "delayed"
     elif failed:
         state = "rejected"

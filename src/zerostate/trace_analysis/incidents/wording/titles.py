@@ -60,6 +60,8 @@ def title_of(incident: Incident, status: Status) -> str:
         state = state.revised("state", pressures=())
     if only_fails:
         state = "rejecting requests" if is_rejected else "failing"
+    elif incident.resumed_s and status is Status.ONGOING:
+        state = "working off a backlog"
     predicate = str(
         fact(
             "predicate",

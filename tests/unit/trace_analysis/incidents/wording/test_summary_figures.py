@@ -37,6 +37,10 @@ _EXEMPT = {
         "never_ended",
     ),
     "test_periods.py checks the number of all requests exactly.": ("harm",),
+    "test_worker_faults.py checks their figures exactly.": (
+        *("then_backlog", "workers_backlog", "kept_messages", "of_instances"),
+        *("job", "job_time"),
+    ),
 }
 """The kinds of fact whose figures no scenario recomputes, by reason."""
 

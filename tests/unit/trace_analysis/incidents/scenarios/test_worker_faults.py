@@ -1,0 +1,295 @@
+"""Faults of jobs, workers and brokers, with parents or links, and in samples."""
+
+import asyncio
+
+import pytest
+
+from kit.stack.incidents import body_of, causes, mechanism, seconds, watched
+from kit.stack.reasons import call, examine, thrown
+from kit.stack.recording import Recording
+from zerostate.stack.otlp import Link, SpanKind
+
+_QUEUES = ("carts", "exports", "mails")
+_FAULT = range(300, 420)
+_TIMES = range(0, 700, 2)
+
+_TRACINGS = pytest.mark.parametrize(
+    "options",
+    [{}, {"is_linked": True}, {"weight": 4}],
+    ids=["parents", "links", "sampled"],
+)
+
+
+class _Jobs(Recording):
+    """A web service that sends messages, and the service that consumes them."""
+
+    def __init__(self, *, is_linked=False, weight=1):
+        super().__init__()
+        self._is_linked, self._weight = is_linked, weight
+
+    def send(self, at_s, queue="carts", time_s=0.02, error=None, result_s=0):
+        top = self.add(
+            f"web POST /{queue}", at_s, time_s, weight=self._weight, error=error
+        )
+        if result_s:
+            facts = {"db.system": "redis", "db.statement": "GET result"}
+            call(self, top, "web GET", result_s, delay_s=0.005, facts=facts)
+        facts = {"messaging.system": "x", "messaging.destination.name": queue}
+        fields = {"kind": SpanKind.PRODUCER, "facts": facts, "error": error}
+        return self.add("web send", at_s + 0.001, 0.002, parent=top, **fields)
+
+    def run(self, message, at_s, time_s=0.05, name="job", instance="a", **fields):
+        fields["resource"] = {"service.instance.id": instance}
+        if self._is_linked:
+            link = Link(trace_id=message.trace_id, span_id=message.span_id)
+            fields["links"] = [link]
+        else:
+            fields["parent"] = message
+        return self.add(
+            f"worker {name}", at_s, time_s, kind=SpanKind.CONSUMER, **fields
+        )
+
+
+def _only(spans, now_s=1_000):
+    found = spans.incidents(now_s)
+    assert len(found) == 1, [each["summary"] for each in found]
+    return found[0]
+
+
+def _stop(drain_s=30, slowdown_s=0, send=lambda _at_s: {}, **options):
+    """Return workers that run nothing during `_FAULT`, and then catch up."""
+    spans, end_s = _Jobs(**options), _FAULT.stop + drain_s
+    for at_s in _TIMES:
+        message = spans.send(at_s, _QUEUES[at_s % 3], **send(at_s))
+        is_late = _FAULT.start <= at_s < end_s
+        share = (at_s - _FAULT.start) / (end_s - _FAULT.start)
+        begin_s = _FAULT.stop + share * drain_s if is_late else at_s
+        spans.run(message, begin_s + 0.01, 0.05 + slowdown_s * is_late)
+    return spans
+
+
+@pytest.mark.parametrize("sender_s", [0.02, 0.5], ids=["ends first", "waits"])
+def test_failed_job_counts_whenever_its_sender_ends(sender_s):
+    spans = _Jobs()
+    for at_s in _TIMES:
+        error = "KeyError: 'region'" if at_s in _FAULT else None
+        spans.run(spans.send(at_s, time_s=sender_s), at_s + 0.01, error=error)
+
+    incident = _only(spans)
+
+    assert incident["failedRequests"] == 60
+    assert incident["summary"].startswith("60 of 60 jobs failed. worker was failing")
+
+
+@pytest.mark.parametrize("is_resent", [False, True], ids=["redelivered", "sent anew"])
+def test_job_has_the_outcome_of_its_last_attempt(is_resent):
+    spans = _Jobs()
+    for at_s in _TIMES:
+        message = spans.send(at_s)
+        errors = ["boom", "boom", "boom" if at_s % 4 else None]
+        for attempt, error in enumerate(errors if at_s in _FAULT else [None]):
+            job = spans.run(message, at_s + 0.01 + attempt / 5, error=error)
+            if is_resent and error and attempt < 2:
+                fields = {"kind": SpanKind.PRODUCER, "parent": job}
+                fields["resource"] = {"service.instance.id": "a"}
+                message = spans.add("worker send", at_s + 0.02 + attempt / 5, **fields)
+
+    incident = _only(spans)
+
+    assert (incident["affectedRequests"], incident["failedRequests"]) == (60, 30)
+
+
+def test_messages_of_one_batch_are_no_attempts_of_one_job():
+    spans = _Jobs()
+    for at_s in _TIMES:
+        message = spans.send(at_s)
+        for number in range(2):
+            error = "boom" if at_s in _FAULT else None
+            spans.run(message, at_s + 0.01 + number / 5, error=error)
+
+    assert _only(spans)["failedRequests"] == 120
+
+
+@_TRACINGS
+def test_stopped_workers_are_one_incident_for_all_their_queues(options):
+    incident = _only(_stop(**options))
+
+    assert (causes(incident)[0], mechanism(incident)) == ("worker", "stopped")
+    assert incident["affectedRequests"] == pytest.approx(
+        73 * options.get("weight", 1), rel=0.03
+    )
+    assert "from the queues carts, exports and mails" in incident["summary"]
+    assert "hold" not in incident
+
+
+def test_stop_ends_when_the_workers_resume_however_long_they_catch_up():
+    summary = _only(_stop(drain_s=180))["summary"]
+
+    assert "was stopped for 2 min, and then worked off a backlog for 3 min" in summary
+
+
+def test_title_follows_the_workers():
+    spans = _stop(drain_s=180)
+
+    assert _only(spans, 400)["title"] == "worker is stopped"
+    assert _only(spans, 480)["title"] == "worker is working off a backlog"
+
+
+def test_hold_of_stopped_workers_does_not_claim_that_they_work():
+    body = body_of(_stop().batch(), now_s=1_000)
+
+    [reason] = {e["reason"] for e in body["holds"] if e["service"] == "worker"}
+    assert reason.startswith("It consumes messages")
+
+
+@pytest.mark.parametrize("is_call", [False, True], ids=["own code", "result store"])
+def test_requests_that_wait_for_their_jobs_belong_to_the_stop(is_call):
+    def send(at_s):
+        # A request is slow now and then, so the slowdown seems to start early.
+        wait_s = 30 if at_s in _FAULT or at_s in (270, 276, 282, 288, 294) else 0.001
+        return {"time_s": wait_s + 0.02, "result_s": wait_s * is_call}
+
+    incident = _only(_stop(send=send))
+
+    assert causes(incident)[0] == "worker"
+    assert seconds(incident["startTimeUnixNano"]) == _FAULT.start
+
+
+def test_workers_that_are_slow_while_they_catch_up_are_no_further_incident():
+    assert mechanism(_only(_stop(drain_s=60, slowdown_s=0.6))) == "stopped"
+
+
+def test_job_that_occupies_the_workers_is_the_reason_of_their_backlog():
+    spans, free_s = _Jobs(), 0
+    for at_s in _TIMES:
+        is_export = at_s % 30 == 0
+        message = spans.send(at_s, "exports" if is_export else "carts")
+        time_s = 40 if is_export and at_s in _FAULT else 0.05
+        begin_s = max(free_s, at_s + 0.01)
+        spans.run(message, begin_s, time_s, "export" if is_export else "cart")
+        free_s = begin_s + time_s
+
+    found = examine(spans)
+
+    assert found.cause == "worker"
+    assert found.reasons["job"] == (
+        "export occupied the workers, so messages waited up to 1 min 10 s"
+        " (4 jobs took 99 % of their time, instead of 6 %)"
+    )
+    assert found.traces("job")
+
+
+def test_backlogs_of_running_workers_in_several_queues_are_one_incident():
+    spans = _Jobs()
+    for at_s in _TIMES:
+        wait_s = min(at_s - _FAULT.start, _FAULT.stop - at_s) / 3 * (at_s in _FAULT)
+        spans.run(spans.send(at_s, _QUEUES[at_s % 3]), at_s + wait_s + 0.003)
+
+    incident = _only(spans)
+
+    assert incident["title"] == "worker was backed up"
+    assert "up to 20 s in the queues carts, exports and mails" in incident["summary"]
+
+
+def test_stop_that_follows_a_backlog_escalates_its_incident():
+    spans = _Jobs()
+    for at_s in range(0, 900, 2):
+        message = spans.send(at_s)
+        if at_s < 420:
+            spans.run(message, at_s + 0.01 + max(at_s - 300, 0) / 4)
+
+    async def run():
+        async with watched() as stack:
+            for now_s in range(400, 800, 40):
+                first_s = now_s - 40 if now_s > 400 else -1
+                await stack.store.write(spans.batch(first_s, now_s))
+                [incident] = await stack.incidents(now_s)
+            return await stack.listing.transitions(incident["id"])
+
+    transitions = asyncio.run(run())["transitions"]
+
+    assert "escalated" in [each["kind"] for each in transitions]
+
+
+def _kept_messages(successor="b", **options):
+    """Return two workers, of which `b` keeps six messages until the end of `_FAULT`."""
+    spans = _Jobs(**options)
+    for at_s in _TIMES:
+        message, instance = spans.send(at_s), "ab"[at_s // 2 % 2]
+        if instance == "b" and at_s in _FAULT[:24]:
+            spans.run(message, _FAULT.stop + at_s / 1_000, instance=successor)
+        else:
+            spans.run(
+                message, at_s + 0.01, instance="a" if at_s in _FAULT else instance
+            )
+    return spans
+
+
+@_TRACINGS
+def test_stuck_worker_is_named_and_notified(options):
+    found = examine(_kept_messages(**options))
+
+    assert found.incident["title"] == "worker (instance b) was stuck"
+    assert "waited there up to 1 min 58 s" in found.incident["summary"]
+    assert "6 of 6 late messages, and none of the 51 jobs" in found.reasons["instance"]
+    assert found.traces("instance")
+    assert "hold" not in found.incident
+
+
+def test_successor_of_a_dead_worker_is_not_blamed_for_its_messages():
+    incident = _only(_kept_messages(successor="c"))
+
+    assert incident["title"] == "The queue carts was backed up"
+    assert "hold" not in incident
+
+
+@pytest.mark.parametrize(
+    ("error", "expected"),
+    [
+        ("connect ECONNREFUSED", [["message broker"]]),
+        ("payload too large", [[each] for each in _QUEUES]),
+    ],
+)
+def test_messages_that_cannot_reach_any_queue_are_an_outage_of_the_broker(
+    error, expected
+):
+    spans = _Jobs()
+    for at_s in _TIMES:
+        if at_s in _FAULT:
+            spans.send(at_s, _QUEUES[at_s % 3], error=error)
+        else:
+            spans.run(spans.send(at_s, _QUEUES[at_s % 3]), at_s + 0.01)
+
+    assert sorted(causes(each)[:1] for each in spans.incidents(1_000)) == expected
+
+
+@pytest.mark.parametrize(
+    ("packages", "cause"),
+    [
+        (("app", "kombu", "amqp"), "message broker"),
+        (("app", "rq", "redis"), "message broker"),
+        (("rq", "app", "redis"), "web"),
+        (("pika", "app", "urllib3"), "web"),
+    ],
+)
+def test_broker_is_blamed_if_its_client_raised_the_error(packages, cause):
+    error = "ConnectionRefusedError: [Errno 111] Connection refused"
+    paths = [f"/venv/lib/python3.11/site-packages/{each}/main.py" for each in packages]
+    frames = "".join(
+        f'  File "{path}", line 7, in run\n    run()\n'
+        for path in (*paths, "/usr/lib/python3.11/socket.py")
+    )
+    event = thrown(
+        *error.split(": "), f"Traceback (most recent call last):\n{frames}{error}"
+    )
+    spans = Recording()
+    for at_s in _TIMES:
+        fields = {"error": error, "events": [event]} if at_s in _FAULT else {}
+        spans.add("web POST", at_s, **fields)
+
+    incident = _only(spans)
+
+    assert causes(incident)[0] == cause
+    assert (incident["title"] == "The message broker was unreachable") is (
+        cause != "web"
+    )
