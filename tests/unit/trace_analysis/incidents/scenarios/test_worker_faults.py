@@ -136,7 +136,7 @@ def test_title_follows_the_workers():
 
 
 def test_hold_of_stopped_workers_does_not_claim_that_they_work():
-    body = body_of(_stop().batch(), now_s=1_000)
+    body = body_of(_stop().batch(), now_s=700)
 
     [reason] = {e["reason"] for e in body["holds"] if e["service"] == "worker"}
     assert reason.startswith("It consumes messages")
