@@ -57,6 +57,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     LONG_WAIT_S,
     ONSET_S,
     QUIET_S,
+    STALL_S,
     STEP_S,
 )
 from zerostate.trace_analysis.reading.columns.spans import Array, span_keys
@@ -281,9 +282,13 @@ def _fault(timeline: Timeline, group: FaultGroup, main: Symptom) -> Fault:
 def _with_messages(
     timeline: Timeline, group: FaultGroup, affected: Affected
 ) -> Affected:
-    """Count the delayed messages of a backlog instead of requests, and the failures that it caused."""
+    """Count the delayed messages of a backlog instead of requests, and the timeouts that it caused."""
     weights = delayed_messages(timeline, group)["weight"]
-    has_failures = any(each.effect in FAILURES for each in _symptoms_of(group))
+    # Only requests that waited can have failed for lack of a job's result.
+    has_failures = any(
+        each.effect in FAILURES and median(each.rows["request_time_s"]) >= STALL_S
+        for each in _symptoms_of(group)
+    )
     failed = affected.failed * has_failures
     return affected._replace(
         requests=float(weights.sum(dtype=float)) + failed,

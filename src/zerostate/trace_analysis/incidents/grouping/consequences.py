@@ -135,7 +135,13 @@ def _is_side_effect(
         return is_smaller
     # A stall that preceded the failures of another subsystem would give them its start.
     is_earlier = group.has(Mechanism.STALLED_CALLER) and lag_s < -IMMEDIATE_S
-    if group.has(Mechanism.DEPLOYMENT) or (is_earlier and not cause.loss.is_delay):
+    # The search has already preferred a delayed caller to its callees.
+    is_preferred = group.has(Mechanism.DELAYED_CALLER) and not is_smaller
+    if (
+        group.has(Mechanism.DEPLOYMENT)
+        or (is_preferred and cause.loss.is_delay)
+        or (is_earlier and not cause.loss.is_delay)
+    ):
         return False
     if group.server in callees and loss.is_delay and is_smaller:
         return True

@@ -6,7 +6,7 @@ import pytest
 
 from kit.stack.incidents import body_of, causes, mechanism, seconds, watched
 from kit.stack.reasons import call, examine, thrown
-from kit.stack.recording import Recording
+from kit.stack.recording import MYSQL, Recording
 from zerostate.stack.otlp import Link, SpanKind
 
 _QUEUES = ("carts", "exports", "mails")
@@ -64,7 +64,11 @@ def _stop(drain_s=30, slowdown_s=0, send=lambda _at_s: {}, **options):
         is_late = _FAULT.start <= at_s < end_s
         share = (at_s - _FAULT.start) / (end_s - _FAULT.start)
         begin_s = _FAULT.stop + share * drain_s if is_late else at_s
-        spans.run(message, begin_s + 0.01, 0.05 + slowdown_s * is_late)
+        query_s = 0.01 + slowdown_s * is_late
+        job = spans.run(message, begin_s + 0.01, 0.04 + query_s)
+        if slowdown_s:
+            fields = {"facts": MYSQL, "resource": {"service.instance.id": "a"}}
+            call(spans, job, "worker query", query_s, **fields)
     return spans
 
 
@@ -153,6 +157,20 @@ def test_requests_that_wait_for_their_jobs_belong_to_the_stop(is_call):
 
     assert causes(incident)[0] == "worker"
     assert seconds(incident["startTimeUnixNano"]) == _FAULT.start
+
+
+@pytest.mark.parametrize(
+    ("time_s", "expected"),
+    [(10, "60 requests failed, and 73 messages were delayed."), (0.02, "73 messages")],
+)
+def test_stop_counts_only_failures_of_requests_that_waited(time_s, expected):
+    spans = _stop().serve("web GET /result", range(0, _FAULT.start, 2))
+    spans.serve("web GET /result", _FAULT[::2], time_s, error="no result")
+    spans.serve("web GET /result", range(_FAULT.stop, _TIMES.stop, 2))
+
+    [stop] = (e for e in spans.incidents(1_000) if mechanism(e) == "stopped")
+
+    assert stop["summary"].startswith(expected)
 
 
 def test_workers_that_are_slow_while_they_catch_up_are_no_further_incident():
