@@ -45,10 +45,10 @@ class Pause(NamedTuple):
 
 
 class Occupation(NamedTuple):
-    """The operation `code`, whose `count` jobs took `share` of their workers' time."""
+    """The operation `code`, whose `jobs` took `share` of their workers' time."""
 
     code: int
-    count: int
+    jobs: int
     share: float
     usual_share: float
     is_sampled: bool

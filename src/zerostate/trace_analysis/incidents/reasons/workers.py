@@ -29,7 +29,7 @@ def occupying_job(case: Case) -> Reasons:
         fact("job", operation=operation, time_s=backlog.rows["time_s"].max()),
         fact(
             "job_time",
-            count=found.count,
+            count=found.jobs,
             share=found.share,
             usual=found.usual_share,
             is_sampled=found.is_sampled,

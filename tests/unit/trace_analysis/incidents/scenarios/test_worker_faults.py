@@ -119,9 +119,7 @@ def test_stopped_workers_are_one_incident_for_all_their_queues(options):
     incident = _only(_stop(**options))
 
     assert (causes(incident)[0], mechanism(incident)) == ("worker", "stopped")
-    assert incident["affectedRequests"] == pytest.approx(
-        73 * options.get("weight", 1), rel=0.03
-    )
+    assert incident["affectedRequests"] == 75 * options.get("weight", 1)
     assert "from the queues carts, exports and mails" in incident["summary"]
     assert "hold" not in incident
 
@@ -161,7 +159,7 @@ def test_requests_that_wait_for_their_jobs_belong_to_the_stop(is_call):
 
 @pytest.mark.parametrize(
     ("time_s", "expected"),
-    [(10, "60 requests failed, and 73 messages were delayed."), (0.02, "73 messages")],
+    [(10, "60 requests failed, and 75 messages were delayed."), (0.02, "75 messages")],
 )
 def test_stop_counts_only_failures_of_requests_that_waited(time_s, expected):
     spans = _stop().serve("web GET /result", range(0, _FAULT.start, 2))
