@@ -152,6 +152,7 @@ class _Impact(_Array):
     traces: tuple[int, ...] = ()
     failed_traces: tuple[int, ...] = ()
     shortest_s: float = 0
+    proxy_operation: str = ""
 
 
 class _Example(_Array):

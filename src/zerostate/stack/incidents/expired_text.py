@@ -102,6 +102,8 @@ class TextEraser:
             operations=tuple(
                 each._replace(
                     operation=self._operation(each.operation),
+                    proxy_operation=each.proxy_operation
+                    and self._operation(each.proxy_operation),
                     traces=(),
                     failed_traces=(),
                 )

@@ -58,16 +58,11 @@ def affected_traces(
     service = Scope.of_service(impact.service, incident.main.environment)
     scope = service.of_operation(impact.operation)
     margin_s = ID_MARGIN_S if affected else _MARGIN_S
-    # A proxy has the operation of its backend, which its own spans do not show.
-    may_be_proxy = impact.is_entry and any(
-        each.operation == impact.operation and each.service != impact.service
-        for episode in incident.counted
-        for each in episode.operations
-    )
     stored = service.where(may_name(impact.operation), _STARTS_WORK)
     queries = AffectedTraces(
         all=scope.spans(in_traces(affected)),
-        condition=(scope if may_be_proxy else stored).condition,
+        # A proxy's own spans do not show the operation of its backend.
+        condition=(scope if impact.proxy_operation else stored).condition,
         startUnixSeconds=floor(incident.start_s - margin_s),
         endUnixSeconds=ceil(end_s + margin_s),
     )

@@ -44,6 +44,7 @@ class OperationImpact(NamedTuple):
         traces: The ``trace_low`` of each of the first `MAX_TRACES` affected requests.
         failed_traces: The same for the failed ones.
         shortest_s: The shortest duration of an affected request that did not fail, or 0.
+        proxy_operation: The operation of their series, if they have that of a backend.
     """
 
     service: str
@@ -55,6 +56,11 @@ class OperationImpact(NamedTuple):
     traces: tuple[int, ...] = ()
     failed_traces: tuple[int, ...] = ()
     shortest_s: float = 0
+    proxy_operation: str = ""
+
+    @property
+    def series_operation(self) -> str:
+        return self.proxy_operation or self.operation
 
 
 class Fault(NamedTuple):
@@ -331,7 +337,8 @@ class ImpactCounter:
     def _operations(
         self, is_user: Array, is_affected: Array, has_failed: Array, is_during: Array
     ) -> list[OperationImpact]:
-        examples, groups = combine(self._rows["series"], is_user)
+        naming = self._users.naming_series
+        examples, groups = combine(self._rows["series"], naming, is_user)
         affected, failed, total = (
             np.bincount(groups, self._rows["weight"] * each)
             .round()
@@ -344,6 +351,7 @@ class ImpactCounter:
         operations = []
         for group in np.flatnonzero(affected).tolist():
             series = self._timeline.series[self._rows["series"][examples[group]]]
+            name = self._timeline.series[naming[examples[group]]].operation
             is_entry = bool(is_user[examples[group]])
             counts = affected[group], failed[group], total[group]
             own = at[groups[at] == group]
@@ -352,12 +360,15 @@ class ImpactCounter:
             operations.append(
                 OperationImpact(
                     series.service,
-                    series.operation,
+                    name,
                     is_entry,
                     *counts,
                     traces=tuple(traces[:MAX_TRACES].tolist()),
                     failed_traces=tuple(traces[has_failed[own]][:MAX_TRACES].tolist()),
                     shortest_s=min(times_s.tolist(), default=0),
+                    proxy_operation=""
+                    if name == series.operation
+                    else series.operation,
                 )
             )
         return sorted(operations, key=lambda each: (-each.failed, -each.affected, each))

@@ -401,7 +401,8 @@ class Incident:
             ).tolist()
             grown, failures = self._grown(affected, failed)
             total = round(total * grown / max(affected, 1))
-            found.append(OperationImpact(*key, grown, failures, total))
+            impact = OperationImpact(*key, grown, failures, total)
+            found.append(impact._replace(proxy_operation=own[0].proxy_operation))
         return sorted(found, key=lambda each: (-each.failed, -each.affected, each))
 
     @cached_property

@@ -211,8 +211,8 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
     # One error is one fault, whichever routes happen to be called.
     if message_key(episode.error):
         return message_key(episode.error) == message_key(last.error)
-    shared = {each[:2] for each in last.operations} & {
-        each[:2] for each in episode.operations
+    shared = {(e.service, e.series_operation) for e in last.operations} & {
+        (e.service, e.series_operation) for e in episode.operations
     }
     is_alike = episode.error == last.error and (
         episode.effect is not Effect.SLOW
@@ -229,7 +229,7 @@ def _is_beside(last: Episode, episode: Episode) -> bool:
     """Return whether a later fault affects only other operations of the same service."""
     service = episode.chart.series.service
     earlier, later = (
-        {e.operation for e in each.operations if e.service == service}
+        {e.series_operation for e in each.operations if e.service == service}
         for each in (last, episode)
     )
     is_later = episode.start_s > last.start_s + thresholds.AFTERMATH_S

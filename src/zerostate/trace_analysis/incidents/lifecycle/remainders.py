@@ -104,7 +104,7 @@ def _covers(incident: Incident) -> Iterator[tuple[str, _Cover]]:
         yield cause.name, cover
     for each in incident.operations:
         # The first minutes of a long incident need not show every operation that it affects.
-        operation = None if incident.outlasts_spans else each.operation
+        operation = None if incident.outlasts_spans else each.series_operation
         yield (
             each.service,
             cover._replace(operation=operation, has_failures=each.failed > 0),
@@ -131,7 +131,9 @@ def with_bypass(incident: Incident, changes: Iterable[Change]) -> Incident:
     if not incident.is_open:
         return incident
     failed = {
-        (each.service, each.operation) for each in incident.operations if each.failed
+        (each.service, each.series_operation)
+        for each in incident.operations
+        if each.failed
     }
     own = [
         each.progress

@@ -65,7 +65,10 @@ CHARGE: Final = np.dtype(
         *((name, "?") for name in ("failed", "has_error", "request_failed")),
         *((name, "?") for name in ("has_failed_span", "rejected", "request_rejected")),
         *((name, "?") for name in ("is_orphan", "is_job", "is_model", "is_open_ended")),
-        *((name, "?") for name in ("is_background", "lacks_caller")),
+        *(
+            (name, "?")
+            for name in ("is_background", "lacks_caller", "is_named_by_callee")
+        ),
     ],
     align=True,
 )
@@ -82,6 +85,7 @@ Each request has exactly one row of `Signal.OWN`. There, ``rejected`` is set whe
 rejection originated, ``is_orphan`` if an inner span lacks its parent, ``is_job`` for a root
 that serves no request or message, ``lacks_caller`` for a server span whose parent is missing
 or is an orphan, and ``is_open_ended`` if it waits for a stream or a model.
+``is_named_by_callee`` marks a proxy's request, which users know by the route that served it.
 """
 
 

@@ -183,6 +183,7 @@ class _Forest:
         )
         rows["is_open_ended"] = is_waiting[entries]
         rows["is_orphan"] = self.requests.is_orphan[entries]
+        rows["is_named_by_callee"] = self.requests.is_named_by_callee[entries]
         callers = self.request[self.parent[entries]]
         is_cut = self.requests.lacks_parent[entries] | self.requests.is_orphan[callers]
         rows["lacks_caller"] = is_cut & (self.kind[entries] == Kind.SERVER)

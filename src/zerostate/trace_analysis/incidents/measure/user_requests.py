@@ -75,6 +75,15 @@ class UserRequests:
         last = largest_of(entries, rows["start_s"])
         return entries[last], rows[last]
 
+    @cached_property
+    def naming_series(self) -> Array:
+        """The series that names each request: its own, or for a proxy that of its backend."""
+        rows, naming = self.rows, self._index.copy()
+        at = np.flatnonzero(rows["is_named_by_callee"])
+        callees = find(rows["caller"], rows["request"][at])
+        naming[at[callees >= 0]] = callees[callees >= 0]
+        return np.asarray(rows["series"][roots(naming)])
+
     def _recorded_callers(self) -> Array:
         rows = self.rows
         callers = find(rows["request"], rows["caller"])

@@ -82,11 +82,16 @@ class RequestColumns:
         self.outcome: Final = np.full(len(self._index), Outcome.SUCCEEDED)
         self.deciding: Final = self._index.copy()
         self._decide()
-        routed = self._with_inner_routes()
-        proxied = self._proxied(routed)
+        self._routed = self._with_inner_routes()
+        proxied = self._proxied(self._routed)
         self._pass_on_failures(proxied)
         self.is_forwarded: Final = self._forwarded(proxied)
-        self.named: Final = self._with_forwarded_routes(routed)
+        self.named: Final = self._with_forwarded_routes(self._routed)
+
+    @property
+    def is_named_by_callee(self) -> Array:
+        """A mask of the requests of proxies that have the route of the request behind them."""
+        return np.asarray(self.named.rows["shape"] != self._routed.rows["shape"])
 
     @cached_property
     def is_excused(self) -> Array:
@@ -110,8 +115,12 @@ class RequestColumns:
         return is_excused
 
     def refined(self) -> Spans:
-        """Return the spans with the name and the outcome of each request on its entry span."""
-        spans = self.named
+        """Return the spans with the name and the outcome of each request on its entry span.
+
+        A proxy keeps its own names. Its waits do not depend on the route, and a series for
+        each route would have too few requests to show them.
+        """
+        spans = self._routed
         if self.is_excused.any():
             spans = spans._replace(rows=spans.rows.copy())
             spans.rows["failed"][self.is_excused] = False
