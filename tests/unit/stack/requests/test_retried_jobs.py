@@ -40,14 +40,15 @@ def test_attempt_fails_with_the_exception_in_the_reason_for_its_retry():
     assert count_matches(spans, "{ work:outcome = failed }") == 3
 
 
-def test_failing_attempts_open_an_incident_that_names_their_exception():
+def test_incident_counts_each_job_once_with_its_last_attempt():
     spans = Recording()
     for at_s in range(900):
         is_faulty = 600 <= at_s < 700
-        _job(spans, at_s, [_REASON] * 2 * is_faulty, succeeds=not is_faulty)
+        is_lost = is_faulty and at_s % 2 == 0
+        _job(spans, at_s, [_REASON] * 2 * is_faulty, succeeds=not is_lost)
 
     [incident] = spans.incidents(900)
 
-    assert brief(incident).cause == "worker"
-    assert "ValueError" in incident["summary"]
+    found = brief(incident)
     assert "celery.state" not in incident["summary"]
+    assert (found.cause, found.affected, found.failed) == ("worker", 100, 50)
