@@ -107,3 +107,5 @@ def test_fault_behind_a_proxy_is_one_incident(backend, status, operation):
     assert (found.cause, found.status, found.failed) == ("api", "recovered", 100)
     entries = [each for each in incident["operations"] if each["entry"]]
     assert [(e["service"], e["operation"]) for e in entries] == [("proxy", operation)]
+    # Its measurements are not divided by route, which would leave too few for a baseline.
+    assert incident["path"][-1] == {"name": "proxy", "operation": "GET"}
