@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Self
 
 import pyarrow as pa
-from sqlglot import exp
+from sqlglot import exp, select
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
@@ -103,6 +103,13 @@ class ClickHouseSelection:
         return self.client.table(
             with_ctes(tables, to_clickhouse_sql(statement)), self.deadline_s
         ).cast(schema)
+
+    def distinct(self, columns: Columns, limit: int) -> pa.Table:
+        tables = {SPANS: self._spans(columns, self.condition, self.extra)}
+        statement = select(*columns).distinct().from_(SPANS).limit(limit)
+        return self.client.table(
+            with_ctes(tables, to_clickhouse_sql(statement)), self.deadline_s
+        )
 
     def narrowed(
         self, first_ns: int, last_ns: int, trace_ids: Collection[bytes] = ()

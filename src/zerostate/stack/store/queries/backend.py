@@ -151,6 +151,13 @@ class BackendSelection(Selection, Protocol):
         `columns` must not reference `CLIENTS`.
         """
 
+    def distinct(self, columns: Columns, limit: int) -> pa.Table:
+        """Return up to `limit` distinct combinations of the values of `columns`.
+
+        A column may be missing if it is null or false for all spans, but at least one must not be.
+        A condition may have the values 0 and 1.
+        """
+
     def narrowed(
         self, first_ns: int, last_ns: int, trace_ids: Collection[bytes] = ()
     ) -> "BackendSelection":

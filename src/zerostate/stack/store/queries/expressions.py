@@ -124,6 +124,12 @@ def compile_column(column: Column, fields: Fields) -> exp.Expr:
     return _double(value) if column.type in (Type.NUMBER, Type.INTEGER) else value
 
 
+def is_absent(column: exp.Expr) -> bool:
+    """Return whether a compiled column is null or false for every span."""
+    value = column.this if isinstance(column, exp.Cast) else column
+    return value in (exp.null(), exp.false())
+
+
 def _restrict(field: Attribute | Field, sql: exp.Expr, fields: Fields) -> exp.Expr:
     """Apply `field.where` to `sql`, which reads `field`."""
     scope = item_scope(field)

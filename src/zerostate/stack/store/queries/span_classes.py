@@ -1,9 +1,9 @@
 """The SQL that lists the classes of the spans in a range."""
 
 from functools import cache
+from typing import TypeAlias
 
 import pyarrow as pa
-from sqlglot import exp, select
 
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.evaluation.matching import all_of
@@ -16,8 +16,8 @@ from zerostate.stack.store.evaluation.span_classes import (
     value_fields,
 )
 from zerostate.stack.store.evaluation.values import normalise_number
+from zerostate.stack.store.model.records import Label
 from zerostate.stack.store.queries.backend import (
-    SPANS,
     BackendSelection,
     BackendSnapshot,
     Columns,
@@ -25,15 +25,14 @@ from zerostate.stack.store.queries.backend import (
 from zerostate.stack.store.queries.expressions import Column
 from zerostate.stack.traceql.syntax import Field, Intrinsic, Type
 
-_ARROW_TYPES = {Type.BOOLEAN: pa.bool_(), Type.STRING: pa.string()}
+_Row: TypeAlias = dict[str, str | float | bool | None]
 
 
 def classes_of(spans: SpanRange, snapshot: BackendSnapshot) -> SpanClasses:
     """Return the classes of some spans, and possibly those of spans that are stored with them."""
-    statement, columns, schema = _query()
 
     def distinct(part: BackendSelection) -> pa.Table:
-        return part.table(statement, columns, schema)
+        return part.distinct(_columns(), MAX_CLASSES + 1)
 
     spans = spans._replace(condition=all_of(spans.condition, notable()))
     classes: set[SpanClass] = set()
@@ -45,25 +44,24 @@ def classes_of(spans: SpanRange, snapshot: BackendSnapshot) -> SpanClasses:
 
 
 @cache
-def _query() -> tuple[exp.Select, Columns, pa.Schema]:
+def _columns() -> Columns:
     columns = {"span_kind": Column(Field(Intrinsic.KIND), Type.KIND)}
     for number, feature in enumerate(feature_conditions()):
         columns[f"feature{number}"] = Column(feature, Type.BOOLEAN)
     for number, field in enumerate(value_fields()):
         columns[f"text{number}"] = Column(field, Type.STRING, is_label=True)
         columns[f"number{number}"] = Column(field, Type.NUMBER, is_label=True)
-    types = {
-        n: _ARROW_TYPES.get(each.type, pa.float64()) for n, each in columns.items()
-    }
-    statement = select(*columns).distinct().from_(SPANS).limit(MAX_CLASSES + 1)
-    return statement, columns, pa.schema(types)
+    return columns
 
 
-def _span_class(row: dict[str, str | float | bool | None]) -> SpanClass:
-    features = (bool(row[f"feature{n}"]) for n in range(len(feature_conditions())))
-    labels = (
-        normalise_number(number) if isinstance(number, float) else row[f"text{n}"]
-        for n in range(len(value_fields()))
-        for number in [row[f"number{n}"]]
-    )
+def _span_class(row: _Row) -> SpanClass:
+    features = (bool(row.get(f"feature{n}")) for n in range(len(feature_conditions())))
+    labels = (_label(row, n) for n in range(len(value_fields())))
     return int(row["span_kind"] or 0), *features, *labels
+
+
+def _label(row: _Row, position: int) -> Label:
+    number = row.get(f"number{position}")
+    if number is None:
+        return row.get(f"text{position}")
+    return normalise_number(float(number))

@@ -89,7 +89,8 @@ def work_parts(
         division = _Division(snapshot, candidates, _needs(query), edges_ns, reach_ns)
         yield from division.parts(edges_ns)
     elif count:
-        yield candidates.narrowed(first_ns, last_ns)
+        ids = [trace_id for (trace_id,) in candidates.rows(_TRACE_IDS)]
+        yield candidates.narrowed(first_ns, last_ns, ids)
 
 
 @final

@@ -19,8 +19,8 @@ from zerostate.stack.store.queries.failed_spans import (
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.logs.log_search import LogConditions, LogSnapshot
 from zerostate.stack.store.segments.logs.structured_logs import severity_of
+from zerostate.stack.store.segments.read.id_conditions import trace_id_in
 from zerostate.stack.store.segments.read.partial_cache import PartialCache
-from zerostate.stack.store.segments.read.span_lookup import trace_id_in
 
 CACHE_BYTES: Final = 16 * 10**6
 """Enough for 130,000 records."""

@@ -1,6 +1,7 @@
 """A lazily evaluated selection of the spans in some segments."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, Final, Protocol, Self
@@ -16,18 +17,20 @@ from zerostate.stack.store.queries.backend import (
     NO_COLUMNS,
     SPANS,
     Columns,
+    TooManySpansError,
     empty_spans_table,
     referenced_columns,
     references_clients,
 )
-from zerostate.stack.store.queries.expressions import compile_column
+from zerostate.stack.store.queries.expressions import compile_column, is_absent
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.read.conditions import Conditions
+from zerostate.stack.store.segments.read.distinct_values import grouped_first
 from zerostate.stack.store.segments.read.fields import SegmentFields
+from zerostate.stack.store.segments.read.id_conditions import trace_id_in
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.segment_cache import (
-    SegmentCache,
     matching_indices,
     segment_columns,
 )
@@ -38,15 +41,11 @@ from zerostate.stack.store.segments.read.span_attributes import (
     unpivoted,
 )
 from zerostate.stack.store.segments.read.span_conversion import read_columns, spans_in
-from zerostate.stack.store.segments.read.span_lookup import trace_id_in
 from zerostate.stack.traceql.syntax import Attribute, Scope
 from zerostate.trace_analysis.reading.columns.spans import Spans
 
 _FEW_ATTRIBUTES: Final = 20
 """Maximum number of attributes to query individually, without a prefilter."""
-
-_MAX_PREFETCHED_TRACES: Final = 100
-"""A search goes on to load most of so few traces, so their files are decoded only once."""
 
 _TRACE_IDS: Final = select("trace_id").distinct().from_(SPANS)
 
@@ -64,14 +63,11 @@ class Stored(Protocol):
     def segments(self) -> tuple[Segment, ...]: ...
 
     @property
-    def segment_cache(self) -> SegmentCache: ...
-
-    @property
     def deadline_s(self) -> float: ...
 
     def sharing_traces(self, segments: Collection[Segment]) -> tuple[Segment, ...]: ...
 
-    def prefetch(self, trace_ids: Sequence[bytes]) -> None: ...
+    def excerpts(self, trace_ids: Sequence[bytes]) -> dict[Segment, Segment]: ...
 
 
 @dataclass(frozen=True)
@@ -80,6 +76,8 @@ class SegmentSpans:
     segments: tuple[Segment, ...]
     make_condition: Callable[[], exp.Expr | None]
     max_start_ns: int = END_OF_TIME_NS
+    trace_ids: tuple[bytes, ...] = ()
+    """The traces to which the condition is restricted, if it is."""
 
     @cached_property
     def condition(self) -> exp.Expr | None:
@@ -173,6 +171,23 @@ class SegmentSpans:
             self.segments, self.condition, query, self.stored.deadline_s, compile_column
         ).cast(schema)
 
+    def distinct(self, columns: Columns, limit: int) -> pa.Table:
+        if not self.segments:
+            return pa.table({})
+        computed = self._computed(columns, self.segments)
+        computed = {name: e for name, e in computed.items() if not is_absent(e)}
+
+        def run(query: exp.Select, per_span: Mapping[str, exp.Expr]) -> pa.Table:
+            query = query.limit(limit, copy=False)
+            return self.stored.engine.table(
+                self.segments, self.condition, query, self.stored.deadline_s, per_span
+            )
+
+        # The groups may exceed the memory limit if most texts are unique.
+        with suppress(TooManySpansError):
+            return run(*grouped_first(computed))
+        return run(select(*computed).distinct().from_(SPANS), computed)
+
     def narrowed(
         self, first_ns: int, last_ns: int, trace_ids: Collection[bytes] = ()
     ) -> Self:
@@ -189,40 +204,44 @@ class SegmentSpans:
             segments=segments,
             make_condition=lambda: exp.and_(*terms, self.condition or exp.true()),
             max_start_ns=last_ns,
+            trace_ids=tuple(trace_ids) or self.trace_ids,
         )
 
     def analysed_traces(self) -> Spans:
-        ids = [trace_id for (trace_id,) in self.rows(_TRACE_IDS)]
-        if not ids:
-            return Spans.of(())
-        if len(ids) <= _MAX_PREFETCHED_TRACES:
-            self.stored.prefetch(ids)
-        near = (*self.segments, *self.stored.sharing_traces(self.segments))
-        segments = _with_traces(near, ids)
+        own, others = self._segments_of_traces
+        selected = replace(self, segments=own, make_condition=lambda: self.condition)
+        ids = [trace_id for (trace_id,) in selected.rows(_TRACE_IDS)]
+        segments = _with_traces((*own, *others), ids)
         return spans_in((self._rows_of(ids, each) for each in segments), segments)
 
     def _rows_of(self, trace_ids: Sequence[bytes], segment: Segment) -> pa.Table:
         check_deadline(self.stored.deadline_s)
         names = read_columns(segment)
-        prefetched = self.stored.segment_cache.trace_rows
-        if (rows := prefetched.get(segment, trace_fingerprints(trace_ids))) is not None:
-            present = set(rows.schema.names)
-            table = rows.select([name for name in names if name in present])
-        else:
-            table = segment_columns(segment, self.stored.engine.files, names)
+        table = segment_columns(segment, self.stored.engine.files, names)
         return table.take(matching_indices(table, trace_ids, None))
 
     def complete_traces(self, columns: Columns) -> pa.Table:
-        if not self.segments:
+        own, others = self._segments_of_traces
+        if not own:
             return empty_spans_table(columns)
-        others = self.stored.sharing_traces(self.segments)
         return self.stored.engine.complete_traces(
-            self.segments,
+            own,
             others,
             self.condition or exp.true(),
             self.stored.deadline_s,
-            self._computed(columns, (*self.segments, *others)),
+            self._computed(columns, (*own, *others)),
         )
+
+    @cached_property
+    def _segments_of_traces(self) -> tuple[tuple[Segment, ...], tuple[Segment, ...]]:
+        """The segments with the selected spans, and the others with the rest of their traces."""
+        if not self.segments:
+            return (), ()
+        if not self.trace_ids:
+            return self.segments, self.stored.sharing_traces(self.segments)
+        excerpts = self.stored.excerpts(self.trace_ids)
+        own = tuple(excerpts.pop(each) for each in self.segments if each in excerpts)
+        return own, tuple(excerpts.values())
 
     def _computed(
         self, columns: Columns, segments: tuple[Segment, ...]

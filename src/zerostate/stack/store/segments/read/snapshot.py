@@ -48,6 +48,7 @@ from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.format.segment_metadata import names_in_resource
 from zerostate.stack.store.segments.read.conditions import Conditions
+from zerostate.stack.store.segments.read.id_conditions import id_literal, trace_id_in
 from zerostate.stack.store.segments.read.minute_spans import MinuteSpans
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.segment_cache import (
@@ -57,11 +58,7 @@ from zerostate.stack.store.segments.read.segment_cache import (
 )
 from zerostate.stack.store.segments.read.segment_spans import SegmentSpans
 from zerostate.stack.store.segments.read.span_ends import last_end_ns
-from zerostate.stack.store.segments.read.span_lookup import (
-    SpanLookup,
-    id_literal,
-    trace_id_in,
-)
+from zerostate.stack.store.segments.read.span_lookup import SpanLookup
 from zerostate.stack.store.segments.read.summary_cache import SummaryCache
 from zerostate.stack.store.segments.read.trace_rows import (
     MAX_PREFETCHED_BYTES,
@@ -233,6 +230,28 @@ class Snapshot:
                 return
             if segment.table is None and (is_large or self.decoded(segment) is None):
                 loaded_bytes += cache.load(segment, traces, self.engine.files)
+
+    def excerpts(self, trace_ids: Sequence[bytes]) -> dict[Segment, Segment]:
+        """Map each segment with spans of the traces to one in memory that has only those.
+
+        A segment stands for itself if they are too large. The rows are cached, because
+        a search goes on to load the traces that match.
+        """
+        excerpts, size_bytes = {}, 0
+        for segment in self._segments_containing(trace_ids):
+            check_deadline(self.deadline_s)
+            table = segment.table
+            if table is None and size_bytes < MAX_PREFETCHED_BYTES:
+                table = self.segment_cache.trace_rows.read(
+                    segment, trace_ids, self.engine, self.deadline_s
+                )
+            if table is None:
+                excerpts[segment] = segment
+            elif len(rows := matching_indices(table, trace_ids, None)):
+                table = table.take(rows)
+                size_bytes += table.nbytes if segment.table is None else 0
+                excerpts[segment] = replace(segment, table=table, span_count=len(rows))
+        return excerpts
 
     def summaries(
         self, trace_ids: Sequence[bytes], summarise: Summarise

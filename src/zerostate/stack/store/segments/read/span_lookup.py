@@ -1,7 +1,7 @@
 """Loading of the spans of given traces, from decoded segments or from their files."""
 
 from collections import defaultdict
-from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from typing import Any, Final, final
 
@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
-from sqlglot import exp, select
+from sqlglot import exp
 
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
@@ -30,6 +30,7 @@ from zerostate.stack.store.segments.engine import Engine, UnreadableError
 from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
 from zerostate.stack.store.segments.format.json_text import scope_from_text
 from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.stack.store.segments.read.id_conditions import id_in, trace_id_in
 from zerostate.stack.store.segments.read.segment_cache import matching_indices
 from zerostate.stack.store.segments.read.stored_spans import (
     OUTLINE,
@@ -118,7 +119,7 @@ class SpanLookup:
         self, segment: Segment, names: Sequence[str], *conditions: exp.Expr
     ) -> Generator[Mapping[str, Sequence[Any]]]:
         if self._span_ids is not None:
-            conditions += (_id_in("span_id", self._span_ids),)
+            conditions += (id_in("span_id", self._span_ids),)
         batches = self._engine.full_rows(
             segment,
             exp.and_(trace_id_in(self._trace_ids), *conditions),
@@ -167,22 +168,3 @@ def _title_spans(batch: Mapping[str, Sequence[Any]]) -> Iterator[TitleSpan]:
     scopes = {text: scope_from_text(text)[0].name for text in set(batch["scope"])}
     columns = {**batch, "scope": [scopes[text] for text in batch["scope"]]}
     return map(TitleSpan, *(columns[name] for name in TitleSpan._fields))
-
-
-def trace_id_in(trace_ids: Iterable[bytes]) -> exp.Expr:
-    return _id_in("trace_id", tuple(trace_ids))
-
-
-def _id_in(column: str, ids: Collection[bytes]) -> exp.Expr:
-    if len(ids) == 1:
-        return exp.column(column).eq(id_literal(next(iter(ids))))
-    # With a join, DuckDB reads the other columns only for matching rows; with a value
-    # list, for all rows.
-    listed = exp.convert(",".join(value.hex() for value in ids))
-    strings = exp.func("string_split", listed, exp.convert(","))
-    each = exp.func("unhex", exp.func("unnest", strings), dialect="duckdb")
-    return exp.column(column).isin(query=select(each))
-
-
-def id_literal(value: bytes) -> exp.Expr:
-    return exp.func("unhex", exp.convert(value.hex()), dialect="duckdb")

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import aclosing, asynccontextmanager
+from dataclasses import replace
 from unittest.mock import create_autospec
 
 import pytest
@@ -11,12 +12,14 @@ from kit.stack.metrics import T0_S, metric_request, point
 from kit.stack.spans import T0_NS, batch, of_service, span, span_id, trace_id
 from zerostate.stack.comparison.compare import ALL_SPANS, Comparer
 from zerostate.stack.comparison.failure_summary import summarise_failures
+from zerostate.stack.otlp import Event, Link, SpanKind
 from zerostate.stack.selection.span_set import SpanSet
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store import DurableStore, StoreBounds, TraceQuery
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.read import segment_cache, span_samples, trace_rows
+from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Filter
 from zerostate.units import NS_PER_S
@@ -147,3 +150,61 @@ def test_curves_do_not_query_exemplars(tmp_path, spy):
             assert query.call_count == 2
 
     asyncio.run(run())
+
+
+def _unmarked_failure(number):
+    thrown = Event(name="exception", attributes=(("exception.type", "KeyError"),))
+    served = span(
+        number,
+        1,
+        kind=SpanKind.SERVER,
+        attributes=(("method", "GET"), ("outcome", "SERVER_ERROR"), ("status", "500")),
+    )
+    return replace(served, events=(thrown,), links=(Link(trace_id(7), span_id(7)),))
+
+
+def _search_failures(store):
+    query = TraceQuery(
+        traceql=parse("{ work:outcome = failed && status != error }").root
+    )
+    return store.reader.find_traces(query)
+
+
+def test_search_by_outcome_reads_the_rows_of_its_candidates_once(tmp_path, spy):
+    failed, child = _unmarked_failure(9_000), span(9_000, 2, parent=1)
+
+    async def run():
+        async with stored(tmp_path, [*SPANS, failed], [child]) as store:
+            lookup, located = spy(Engine, "full_rows"), spy(trace_rows, "_locate")
+            decode = spy(trace_rows, "_decode")
+            for _ in range(2):
+                [trace] = await _search_failures(store)
+                assert [row.span for row in trace.spans] == [failed, child]
+            assert located.call_count == 2
+            assert lookup.call_count == decode.call_count == 0
+
+    asyncio.run(run())
+
+
+def test_cached_candidates_include_traces_with_the_same_fingerprint(tmp_path):
+    failed = _unmarked_failure(9_000)
+    other = replace(span(1, 5), trace_id=b"\x07" + failed.trace_id[1:])
+
+    async def run():
+        async with stored(tmp_path, [*SPANS, failed, other]) as store:
+            assert len(await _search_failures(store)) == 1
+            assert await store.reader.analysis.traces([other.trace_id])
+
+    asyncio.run(run())
+
+
+def test_search_by_outcome_reads_a_file_that_is_too_large_to_cache(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(trace_rows, "_MAX_FILE_BYTES", 0)
+
+    async def run():
+        async with stored(tmp_path, [*SPANS, _unmarked_failure(9_000)]) as store:
+            return [each.trace_id for each in await _search_failures(store)]
+
+    assert asyncio.run(run()) == [trace_id(9_000)]
