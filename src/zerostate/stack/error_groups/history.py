@@ -249,7 +249,8 @@ class ErrorHistory(Consumer):
     async def _search_periods(self, numbers: Sequence[int], now_s: float) -> None:
         parts = await asyncio.to_thread(lambda: [self._part(n, now_s) for n in numbers])
         window = await Window.load(self._reader, (parts[0].start_ns, parts[-1].end_ns))
-        if not (results := await self._search.search_parts(window, parts)):
+        confirm = partial(self.marked.confirm, self._feed)
+        if not (results := await self._search.search_parts(window, parts, confirm)):
             middle = len(numbers) // 2
             for half in (numbers[middle:], numbers[:middle]):
                 await self._search_periods(half, now_s)

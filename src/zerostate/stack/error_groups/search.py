@@ -5,10 +5,10 @@ of each shape are loaded, so a burst neither hides other errors nor takes longer
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from http import HTTPMethod
-from typing import Final, NamedTuple, final
+from typing import Final, NamedTuple, TypeAlias, final
 
 import numpy as np
 import pyarrow as pa
@@ -54,6 +54,7 @@ from zerostate.stack.store.capabilities.analysis import (
 )
 from zerostate.stack.store.context.result_memory import TooManySpansError, attempt
 from zerostate.stack.store.evaluation.matching import all_of
+from zerostate.stack.store.evaluation.span_classes import SpanClasses
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.store.reader_adapter import adapt_reader
@@ -94,6 +95,9 @@ _DIAGNOSIS: Final = "the diagnosis of an error"
 _FAILED: Final = condition_of("status = error")
 _UNMARKED: Final = condition_of("status != error")
 _LONG: Final = condition_of(f"kind != client && duration >= {MIN_ABANDONED_NS}ns")
+
+OnMarked: TypeAlias = Callable[[range], None]
+"""Receives a range of start times in which all failed spans have an error status."""
 
 
 class Part(NamedTuple):
@@ -136,7 +140,7 @@ class FailureSearch:
         return failures.in_environment(window.environment)
 
     async def search_parts(
-        self, window: Window, parts: Sequence[Part]
+        self, window: Window, parts: Sequence[Part], on_marked: OnMarked | None = None
     ) -> list[Failures]:
         """Return the failures of each part of a window, with the queries of one search.
 
@@ -149,7 +153,9 @@ class FailureSearch:
                 window.spans(_FAILED), MAX_FAILED_TRACES, timeout_s
             )
         if not is_truncated and window.rows:
-            table, is_truncated = await self._with_implied(window, parts, table)
+            table, is_truncated = await self._with_implied(
+                window, parts, table, on_marked
+            )
         if not is_truncated:
             table, is_truncated = await self._with_abandoned(window, table)
         logged = await self._logged.listing(window, timeout_s * _LOG_TIME_RATIO)
@@ -182,7 +188,11 @@ class FailureSearch:
         return found
 
     async def _with_implied(
-        self, window: Window, parts: Sequence[Part], marked: pa.Table
+        self,
+        window: Window,
+        parts: Sequence[Part],
+        marked: pa.Table,
+        on_marked: OnMarked | None,
     ) -> tuple[pa.Table, bool]:
         """Add the traces whose spans may have failed without an error status, and say if any are missing."""
         spans = window.spans(_UNMARKED)
@@ -190,7 +200,14 @@ class FailureSearch:
         if not starts_ns:
             return marked, False
         spans = spans._replace(first_ns=max(spans.first_ns, min(starts_ns)))
-        table, is_cut = await self._with_sign(spans, Sign.IMPLIED_FAILURE)
+        # Searches list the classes of all spans too, so they share the cached results.
+        classes = await self._analysis.classes(
+            spans._replace(condition=None), SEARCH_TIMEOUT_S
+        )
+        table, is_cut = await self._with_sign(spans, classes, Sign.IMPLIED_FAILURE)
+        if on_marked and not is_cut:
+            end_ns = pc.min(table["first_ns"]).as_py() if len(table) else window.end_ns
+            on_marked(range(spans.first_ns, end_ns))
         if not len(table):
             return marked, is_cut
         return await asyncio.to_thread(merge_failed_traces, [marked, table]), is_cut
@@ -201,9 +218,9 @@ class FailureSearch:
         """Add the traces whose requests were abandoned, and say if any may be missing."""
         if not any(map(_may_be_slow_operation, window.rows)):
             return marked, False
-        table, is_cut = await self._with_sign(
-            window.spans(_UNMARKED, _LONG), Sign.LONG_OPERATION
-        )
+        spans = window.spans(_UNMARKED, _LONG)
+        classes = await self._analysis.classes(spans, SEARCH_TIMEOUT_S)
+        table, is_cut = await self._with_sign(spans, classes, Sign.LONG_OPERATION)
         if not len(table):
             return marked, is_cut
         is_listed = pc.is_in(table["trace_id"], marked["trace_id"].combine_chunks())
@@ -215,8 +232,9 @@ class FailureSearch:
             merge_failed_traces, parts
         ), is_cut or found.is_truncated
 
-    async def _with_sign(self, spans: SpanRange, sign: Sign) -> FailedTraces:
-        classes = await self._analysis.classes(spans, SEARCH_TIMEOUT_S)
+    async def _with_sign(
+        self, spans: SpanRange, classes: SpanClasses, sign: Sign
+    ) -> FailedTraces:
         table, is_cut = SCHEMA.empty_table(), False
         if (condition := classes.condition(sign)) is not None:
             spans = spans._replace(condition=all_of(spans.condition, condition))
