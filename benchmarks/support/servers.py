@@ -96,7 +96,7 @@ def running_jaeger(binary: str) -> Iterator[Server]:
     The pipeline has no batch processor, so that Jaeger too acknowledges a request only
     when its spans can be queried.
     """
-    otlp, grpc, query, query_grpc = _free_ports(4)
+    otlp, grpc, query, query_grpc = free_ports(4)
     protocols = {"http": {"endpoint": _local(otlp)}, "grpc": {"endpoint": _local(grpc)}}
     config = {
         "receivers": {"otlp": {"protocols": protocols}},
@@ -161,7 +161,7 @@ def _local(port: int) -> str:
     return f"127.0.0.1:{port}"
 
 
-def _free_ports(count: int) -> list[int]:
+def free_ports(count: int) -> list[int]:
     with ExitStack() as opened:
         return [
             opened.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[
