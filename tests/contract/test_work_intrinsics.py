@@ -14,8 +14,9 @@ from kit.stack.response_schemas import checked_client
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import MemoryStore, SeriesQuery, TraceQuery
-from zerostate.stack.store.queries import work_candidates
+from zerostate.stack.store import DurableStore, MemoryStore, SeriesQuery, TraceQuery
+from zerostate.stack.store.context.omissions import collect_omissions
+from zerostate.stack.store.queries import span_classes, trace_reach, work_candidates
 from zerostate.stack.traceql import parse
 from zerostate.trace_analysis.reading.roles import MAX_NAME_CHARS, operation_name
 
@@ -195,3 +196,82 @@ def test_failure_is_found_by_an_operation_inside_the_request(
     found = query_store([spans.batch()], lambda reader: _found(reader, text))
 
     assert found == [(served.span_id, SpanKind.SERVER)]
+
+
+@pytest.mark.parametrize("step_s", [9, -9], ids=["late", "early"])
+def test_failure_is_found_at_the_end_of_a_chain_of_spans(query_store, step_s):
+    spans = Recording()
+    served = parent = spans.add("api POST /graphql", 100, facts=http(200))
+    for number in range(1, 7):
+        at_s = 100 + number * step_s
+        parent = spans.add("api step", at_s, parent=parent, kind=SpanKind.INTERNAL)
+    spans.add(
+        "api query Cart",
+        at_s,
+        parent=parent,
+        kind=SpanKind.INTERNAL,
+        facts={"graphql.operation.type": "query"},
+        error="declined",
+    )
+    text = "{ kind = server && work:outcome = failed }"
+
+    found = query_store([spans.batch()], lambda reader: _found(reader, text))
+
+    assert found == [(served.span_id, SpanKind.SERVER)]
+
+
+def _search_hours_apart(with_store, text):
+    """Return whether a query finds the consumer of a failed request, and the warnings."""
+    spans = Recording()
+    served = spans.add("api POST /orders", 1, facts=http(500))
+    late = spans.add("mail send", 9_000, parent=served, kind=SpanKind.CONSUMER)
+
+    async def scenario(store):
+        await store.write(spans.batch(end_s=100))
+        if isinstance(store, DurableStore):
+            await store._spans.flush()
+        await store.write(spans.batch(first_s=100))
+        with collect_omissions() as omissions:
+            found = await _found(store.reader, text)
+        return found == [(late.span_id, SpanKind.CONSUMER)], list(omissions)
+
+    return with_store(scenario)
+
+
+_DISTANT_NEED = "{ work:outcome = failed } >> { kind = consumer }"
+_NO_NEED = "{ kind = server && work:kind = request } >> { kind = consumer }"
+_NEAR_NEED = '{ kind = server } >> { kind = consumer && work:name = "send" }'
+
+
+@pytest.mark.parametrize("text", [_DISTANT_NEED, _NO_NEED])
+def test_spans_hours_apart_are_related_in_a_small_store(with_store, text):
+    assert _search_hours_apart(with_store, text) == (True, [])
+
+
+@pytest.mark.parametrize("with_store", ["durable", "clickhouse"], indirect=True)
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (_DISTANT_NEED, (False, ["distant spans"])),
+        (_NO_NEED, (False, ["distant spans"])),
+        (_NEAR_NEED, (True, [])),
+    ],
+)
+def test_large_store_relates_spans_hours_apart_or_reports_the_omission(
+    with_store, monkeypatch, text, expected
+):
+    monkeypatch.setattr(trace_reach, "MAX_SEARCHED_SLICES", 0)
+
+    assert _search_hours_apart(with_store, text) == expected
+
+
+def test_failures_are_found_among_too_many_classes(query_store, monkeypatch):
+    monkeypatch.setattr(span_classes, "MAX_CLASSES", 1)
+    spans = Recording()
+    added = [spans.add("api GET /a", 1, facts=http(e)) for e in (200, 500, 502, 503)]
+
+    found = query_store(
+        [spans.batch()], lambda reader: _found(reader, "{ work:outcome = failed }")
+    )
+
+    assert found == [(each.span_id, SpanKind.SERVER) for each in added[1:]]

@@ -76,6 +76,9 @@ class ClickHouseSelection:
     extra: str = ""
     """Further columns for `table` and `condition`, as SQL that starts with a comma."""
 
+    reach_ns: tuple[int, ...] = ()
+    """Start times that the range of the complete traces must include."""
+
     def rows(
         self, statement: exp.Query, columns: Columns = NO_COLUMNS
     ) -> list[tuple[Any, ...]]:
@@ -105,11 +108,12 @@ class ClickHouseSelection:
         ).cast(schema)
 
     def distinct(self, columns: Columns, limit: int) -> pa.Table:
-        tables = {SPANS: self._spans(columns, self.condition, self.extra)}
+        types = {
+            name: _ARROW_TYPES.get(column.type, pa.float64())
+            for name, column in columns.items()
+        }
         statement = select(*columns).distinct().from_(SPANS).limit(limit)
-        return self.client.table(
-            with_ctes(tables, to_clickhouse_sql(statement)), self.deadline_s
-        )
+        return self.table(statement, columns, pa.schema(types))
 
     def narrowed(
         self, first_ns: int, last_ns: int, trace_ids: Collection[bytes] = ()
@@ -125,6 +129,9 @@ class ClickHouseSelection:
             first_start_ns=max(self.first_start_ns, first_ns),
             last_start_ns=min(self.last_start_ns, last_ns),
         )
+
+    def reaching(self, first_ns: int, last_ns: int) -> Self:
+        return replace(self, reach_ns=(first_ns, last_ns))
 
     def analysed_traces(self) -> Spans:
         return sampled_spans(replace(self, condition=self._of_traces), BUCKETS)
@@ -164,10 +171,9 @@ class ClickHouseSelection:
     @property
     def _trace_window(self) -> exp.Expr:
         """Return a condition for the time range that can contain the other spans of the traces."""
-        return started_between(
-            max(0, self.first_start_ns - MAX_PARENT_GAP_NS),
-            self.last_start_ns + MAX_PARENT_GAP_NS,
-        )
+        first_ns = max(0, self.first_start_ns - MAX_PARENT_GAP_NS)
+        times_ns = first_ns, self.last_start_ns + MAX_PARENT_GAP_NS, *self.reach_ns
+        return started_between(min(times_ns), max(times_ns))
 
     def _clients(self, columns: Columns) -> dict[str, str]:
         """Return the `CLIENTS` table definition if the condition or a column needs it."""

@@ -155,13 +155,15 @@ class BackendSelection(Selection, Protocol):
         """Return up to `limit` distinct combinations of the values of `columns`.
 
         A column may be missing if it is null or false for all spans, but at least one must not be.
-        A condition may have the values 0 and 1.
         """
 
     def narrowed(
         self, first_ns: int, last_ns: int, trace_ids: Collection[bytes] = ()
     ) -> "BackendSelection":
         """Return the selected spans that started in a range, optionally only in some traces."""
+
+    def reaching(self, first_ns: int, last_ns: int) -> "BackendSelection":
+        """Return the same spans, whose `complete_traces` lack none that started in a range."""
 
     def analysed_traces(self) -> Spans:
         """Return the spans of `complete_traces` as analyses read them.

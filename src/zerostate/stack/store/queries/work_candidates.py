@@ -4,7 +4,7 @@ SQL cannot tell whether work has failed or what it is named. It only rules out t
 that lack a span which such work needs, and divides the rest into parts that fit in memory.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import Final, NamedTuple, final
@@ -14,14 +14,13 @@ from sqlglot import select
 from zerostate.errors import QuerySyntaxError
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.evaluation.span_classes import SpanClasses
-from zerostate.stack.store.model.records import END_OF_TIME_NS
 from zerostate.stack.store.queries.backend import (
-    MAX_PARENT_GAP_NS,
     SPANS,
     BackendSelection,
     BackendSnapshot,
 )
 from zerostate.stack.store.queries.span_classes import classes_of
+from zerostate.stack.store.queries.trace_reach import TraceReach, widened
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import (
     Binary,
@@ -56,7 +55,7 @@ _MAX_NAMES: Final = 5
 """The condition for a name has several regular expressions."""
 
 _NEAR_NS: Final = 3 * MARGIN_S * NS_PER_S
-"""The views read the spans of a request up to this time before its start and after its end."""
+"""Few requests have a span this long before their start or after their end."""
 
 _SIGNS: Final = {
     WorkOutcome.FAILED: Sign.OF_FAILED,
@@ -71,11 +70,15 @@ _TRACE_IDS: Final = select("trace_id").distinct().from_(SPANS)
 
 
 class _Need(NamedTuple):
-    """The trace of each match has a span with one of the signs or names, near that match."""
+    """The trace of each match has a span with one of the signs or names.
+
+    Attributes:
+        is_distant: Whether that span may be anywhere in the trace, and not in the match's request.
+    """
 
     signs: Sign = Sign.NONE
     names: frozenset[str] = frozenset()
-    margin_ns: int = _NEAR_NS
+    is_distant: bool = False
 
 
 def work_parts(
@@ -83,14 +86,15 @@ def work_parts(
 ) -> Iterator[BackendSelection]:
     """Yield disjoint parts of `candidates` that include every match of `query`, newest first."""
     [(count, first_ns, last_ns, longest_ns)] = candidates.rows(_EXTENT) or [(0,) * 4]
+    if not count:
+        return
+    longest_ns = min(max(longest_ns, 0), MAX_REQUEST_S * NS_PER_S)
+    division = _Division(snapshot, candidates, query, (first_ns, last_ns), longest_ns)
     if count > FEW_SPANS:
-        reach_ns = min(max(longest_ns, 0), MAX_REQUEST_S * NS_PER_S)
         edges_ns = [*snapshot.slice_starts(first_ns, last_ns), last_ns + 1]
-        division = _Division(snapshot, candidates, _needs(query), edges_ns, reach_ns)
         yield from division.parts(edges_ns)
-    elif count:
-        ids = [trace_id for (trace_id,) in candidates.rows(_TRACE_IDS)]
-        yield candidates.narrowed(first_ns, last_ns, ids)
+    elif ids := [trace_id for (trace_id,) in candidates.rows(_TRACE_IDS)]:
+        yield division.part(first_ns, last_ns, ids)
 
 
 @final
@@ -99,17 +103,20 @@ class _Division:
         self,
         snapshot: BackendSnapshot,
         candidates: BackendSelection,
-        needs: Sequence[_Need],
-        edges_ns: Sequence[int],
-        reach_ns: int,
+        query: SpansetExpression,
+        starts_ns: tuple[int, int],
+        longest_ns: int,
     ) -> None:
         self._snapshot = snapshot
         self._candidates = candidates
-        self._reach_ns = reach_ns
-        self._edges_ns = edges_ns
-        # A wide margin is costly, so it is used only if nothing else helps.
-        near = [each for each in needs if each.margin_ns == _NEAR_NS]
-        self._needs = near or needs
+        self._starts_ns = starts_ns
+        self._longest_ns = longest_ns
+        self._reach = TraceReach(snapshot)
+        self._relates_spans = _relates_spans(query)
+        needs = _needs(query)
+        # A distant need is costly, so it is used only if nothing else helps.
+        near = [each for each in needs if not each.is_distant]
+        self._needs, self._is_distant = near or needs, not near
 
     def parts(self, edges_ns: Sequence[int]) -> Iterator[BackendSelection]:
         """Yield the parts of the slices between some edges."""
@@ -117,27 +124,39 @@ class _Division:
         ids = self._possible_traces(first_ns, last_ns)
         if ids is not None:
             if ids:
-                yield self._candidates.narrowed(first_ns, last_ns, ids)
+                yield self.part(first_ns, last_ns, ids)
         elif middle := (len(edges_ns) - 1) // 2:
             yield from self.parts(edges_ns[middle:])
             yield from self.parts(edges_ns[: middle + 1])
         else:
-            yield self._candidates.narrowed(first_ns, last_ns)
+            yield self.part(first_ns, last_ns)
+
+    def part(
+        self, first_ns: int, last_ns: int, trace_ids: Collection[bytes] = ()
+    ) -> BackendSelection:
+        spans = self._candidates.narrowed(first_ns, last_ns, trace_ids)
+        if not self._relates_spans:
+            return spans
+        if trace_ids:
+            return spans.reaching(*self._reach.of_traces(trace_ids, first_ns, last_ns))
+        return spans.reaching(*self._reach.of_any_trace(first_ns, last_ns))
 
     def _possible_traces(self, first_ns: int, last_ns: int) -> list[bytes] | None:
-        """Return the ids of the traces that meet a need, or None if they are too many."""
-        for need, condition in self._conditions:
-            spans = self._snapshot.select_range(
-                *self._around(first_ns, last_ns, need.margin_ns), condition
-            )
-            rows = spans.rows(_TRACE_IDS.limit(MAX_LISTED_TRACES + 1))
-            if len(rows) <= MAX_LISTED_TRACES:
-                return [trace_id for (trace_id,) in rows]
+        """Return the ids of the traces that may meet a need, or None if they are too many."""
+        limit = MAX_LISTED_TRACES + 1
+        for condition in self._conditions:
+            searched_ns = self._around(first_ns, last_ns)
+            spans = self._snapshot.select_range(*searched_ns, condition)
+            ids = {trace_id for (trace_id,) in spans.rows(_TRACE_IDS.limit(limit))}
+            if len(ids) < limit and not self._is_distant:
+                ids |= self._reach.crossing((first_ns, last_ns), searched_ns, limit)
+            if len(ids) < limit:
+                return sorted(ids)
         return None
 
     @cached_property
-    def _conditions(self) -> list[tuple[_Need, Expression]]:
-        """The needs that SQL can test, with their conditions."""
+    def _conditions(self) -> list[Expression]:
+        """The conditions of the needs that SQL can test."""
         conditions = []
         for need in self._needs:
             if need.signs and not self._classes.covers(need.signs):
@@ -151,18 +170,29 @@ class _Division:
                     terms.append(self._classes.condition(need.signs))
                 never = Literal(value=False, type=Type.BOOLEAN)
                 alternatives = [each for each in terms if each is not None]
-                conditions.append((need, join("||", alternatives or [never])))
+                conditions.append(join("||", alternatives or [never]))
         return conditions
 
     @cached_property
     def _classes(self) -> SpanClasses:
-        margin_ns = max(each.margin_ns for each in self._needs)
-        times = self._around(self._edges_ns[0], self._edges_ns[-1] - 1, margin_ns)
-        return classes_of(SpanRange(None, *times), self._snapshot)
+        spans = SpanRange(None, *self._around(*self._starts_ns))
+        return classes_of(spans, self._snapshot)
 
-    def _around(self, first_ns: int, last_ns: int, margin_ns: int) -> tuple[int, int]:
-        end_ns = last_ns + self._reach_ns + margin_ns
-        return max(0, first_ns - margin_ns), min(end_ns, END_OF_TIME_NS)
+    def _around(self, first_ns: int, last_ns: int) -> tuple[int, int]:
+        """Return the range in which to look for the needs of the candidates in another."""
+        if self._is_distant:
+            return self._reach.of_any_trace(first_ns, last_ns)
+        return widened(first_ns, last_ns + self._longest_ns, _NEAR_NS)
+
+
+def _relates_spans(query: SpansetExpression) -> bool:
+    match query:
+        case Pipeline(first=first, then=then):
+            stages = (each for each in then if isinstance(each, SpansetExpression))
+            return any(map(_relates_spans, (first, *stages)))
+        case SpansetOr(left=left, right=right):
+            return _relates_spans(left) or _relates_spans(right)
+    return isinstance(query, Structural | SpansetAnd)
 
 
 def _needs(query: SpansetExpression) -> list[_Need]:
@@ -214,10 +244,9 @@ def _either(first: Sequence[_Need], second: Sequence[_Need]) -> list[_Need]:
         return []
     left, right = first[0], second[0]
     names = left.names | right.names
-    margin_ns = max(left.margin_ns, right.margin_ns)
-    need = _Need(left.signs | right.signs, names, margin_ns)
+    need = _Need(left.signs | right.signs, names, left.is_distant or right.is_distant)
     return [need] if len(names) <= _MAX_NAMES else []
 
 
 def _distant(needs: Sequence[_Need]) -> list[_Need]:
-    return [each._replace(margin_ns=MAX_PARENT_GAP_NS) for each in needs]
+    return [each._replace(is_distant=True) for each in needs]

@@ -65,7 +65,9 @@ class Stored(Protocol):
     @property
     def deadline_s(self) -> float: ...
 
-    def sharing_traces(self, segments: Collection[Segment]) -> tuple[Segment, ...]: ...
+    def sharing_traces(
+        self, segments: Collection[Segment], reach_ns: Sequence[int] = ()
+    ) -> tuple[Segment, ...]: ...
 
     def excerpts(self, trace_ids: Sequence[bytes]) -> dict[Segment, Segment]: ...
 
@@ -78,6 +80,8 @@ class SegmentSpans:
     max_start_ns: int = END_OF_TIME_NS
     trace_ids: tuple[bytes, ...] = ()
     """The traces to which the condition is restricted, if it is."""
+    reach_ns: tuple[int, ...] = ()
+    """Start times that the range of the complete traces must include."""
 
     @cached_property
     def condition(self) -> exp.Expr | None:
@@ -207,6 +211,9 @@ class SegmentSpans:
             trace_ids=tuple(trace_ids) or self.trace_ids,
         )
 
+    def reaching(self, first_ns: int, last_ns: int) -> Self:
+        return replace(self, reach_ns=(first_ns, last_ns))
+
     def analysed_traces(self) -> Spans:
         own, others = self._segments_of_traces
         selected = replace(self, segments=own, make_condition=lambda: self.condition)
@@ -238,7 +245,9 @@ class SegmentSpans:
         if not self.segments:
             return (), ()
         if not self.trace_ids:
-            return self.segments, self.stored.sharing_traces(self.segments)
+            return self.segments, self.stored.sharing_traces(
+                self.segments, self.reach_ns
+            )
         excerpts = self.stored.excerpts(self.trace_ids)
         own = tuple(excerpts.pop(each) for each in self.segments if each in excerpts)
         return own, tuple(excerpts.values())

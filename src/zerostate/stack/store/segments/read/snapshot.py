@@ -334,13 +334,19 @@ class Snapshot:
         candidates = tuple(self._candidates(query, conditions))
         return self._spans(candidates, conditions.over(candidates, self.engine.files))
 
-    def sharing_traces(self, segments: Collection[Segment]) -> tuple[Segment, ...]:
-        """Return other segments, close in time, that may share traces with `segments`."""
+    def sharing_traces(
+        self, segments: Collection[Segment], reach_ns: Sequence[int] = ()
+    ) -> tuple[Segment, ...]:
+        """Return other segments, close in time, that may share traces with `segments`.
+
+        The range of their start times is widened to include `reach_ns`.
+        """
         traces = np.unique(np.concatenate([segment.traces for segment in segments]))
         first_ns = (
             min(segment.first_start_ns for segment in segments) - MAX_PARENT_GAP_NS
         )
         last_ns = max(segment.last_start_ns for segment in segments) + MAX_PARENT_GAP_NS
+        first_ns, last_ns = min([first_ns, *reach_ns]), max([last_ns, *reach_ns])
         return tuple(
             segment
             for segment in self.segments
