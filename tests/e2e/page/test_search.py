@@ -1,6 +1,7 @@
 """Browser tests of trace search."""
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -10,6 +11,10 @@ from playwright.sync_api import Browser, Locator, Page, expect
 from kit.page.access import accessible
 from kit.page.spans import MARKUP_NAME, TASK_ID
 from kit.processes.stack import StackProcess
+from kit.stack.recording import Recording, http
+from kit.stack.spans import T0_NS
+from kit.stack.temp_store import query_client
+from zerostate.stack.otlp import SpanKind
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
@@ -79,6 +84,38 @@ def test_label_of_a_figure_can_be_narrowed_and_removed(page: Page, ui: str) -> N
     expect(query(page)).to_have_value(f"{{ {failed} && duration >= 1ms }}")
     labels.get_by_role("button").click()
     expect(query(page)).to_have_value(f"{{ {service} && duration >= 1ms }}")
+    expect(labels).to_be_hidden()
+
+
+def _edge_queries() -> dict[str, str]:
+    spans = Recording()
+    for status in (200, 404, 500):
+        call = spans.add("web GET", 1, kind=SpanKind.CLIENT, facts=http(status))
+        spans.add("api GET /item", 1, parent=call, facts=http(status))
+    spans.add("web GET", 1, kind=SpanKind.CLIENT, facts=http(0), error="timeout")
+    times = {"start": T0_NS, "end": T0_NS + 120 * 10**9}
+    graph = query_client(spans.batch()).get("/api/zs/service-graph", params=times)
+    return next(e["traces"] for e in graph.json()["calls"] if e["server"] == "api")
+
+
+def test_label_of_an_edge_can_be_narrowed_and_removed(page: Page, ui: str) -> None:
+    with ThreadPoolExecutor() as pool:
+        # Playwright occupies the event loop of this thread.
+        queries = pool.submit(_edge_queries).result()
+    page.goto(f"{ui}/search?{urlencode({'traceql': queries['all']})}")
+    labels = page.get_by_role("list", name="Selected filters")
+    expect(labels).to_contain_text("Calls from web to api")
+    query(page).fill(queries["rejected"])
+    expect(labels).to_contain_text("Rejected calls from web to api")
+    query(page).fill(queries["failed"])
+    expect(labels).to_contain_text("Failed calls from web to api")
+    page.get_by_label("Min span duration").fill("1ms")
+    narrowed = f"{queries['failed']} | {{ duration >= 1ms }}"
+    expect(query(page)).to_have_value(narrowed)
+    search(page)
+    expect(page.get_by_label("Min span duration")).to_have_value("1ms")
+    labels.get_by_role("button").click()
+    expect(query(page)).to_have_value("{ duration >= 1ms }")
     expect(labels).to_be_hidden()
 
 

@@ -21,6 +21,7 @@ import {
   readConditions,
   writeConditions,
 } from "./static/search/conditions.js";
+import { readDraft, writeDraft } from "./static/search/calls.js";
 import { labelsOf } from "./static/search/labels.js";
 import { recentSearches, remember } from "./static/search/recent.js";
 import { contextAt, suggestions } from "./static/search/suggest.js";
@@ -335,4 +336,39 @@ test("the query of a figure has labels, and its other conditions have fields", (
   ]);
   assert.deepEqual(texts("{ work:outcome != failed }"), []);
   assert.equal(readConditions("{ (.a = 1 }"), null);
+});
+
+const WEB = 'resource.service.name = "web"';
+const API = 'resource.service.name = "api"';
+
+test("the query of an edge has a label, and further conditions select among its calls", () => {
+  const all = `{ ${WEB} && ${ofEnvironment("prod")} && kind != producer } > { ${API} }`;
+  const failed =
+    `({ ${WEB} } > { ${API} && work:outcome = failed }) || ` +
+    `({ ${API} && work:outcome = succeeded } < { ${WEB} && span:outcome = failed })`;
+
+  assert.deepEqual(readDraft(all), {
+    calls: { query: all, text: "Calls from web to api in prod" },
+    conditions: [],
+  });
+  assert.equal(writeDraft(readDraft(all)), all);
+  const narrowed = readDraft(`${failed} | { duration >= 5ms } | { .a = "|" }`);
+  assert.equal(narrowed.calls.text, "Failed calls from web to api");
+  assert.equal(writeDraft(narrowed), `${failed} | { duration >= 5ms && .a = "|" }`);
+  assert.equal(writeDraft({ ...narrowed, calls: null }), '{ duration >= 5ms && .a = "|" }');
+});
+
+test("other structural queries do not get the label of an edge", () => {
+  const calls = `{ ${WEB} } > { ${API} }`;
+  for (const query of [
+    `{ ${WEB} } >> { ${API} }`,
+    `{ ${WEB} } > { ${API} && name = "a" }`,
+    `{ ${WEB} } > { }`,
+    `(${calls}) || ({ resource.service.name = "db" })`,
+    `${calls} | count() > 2`,
+    `${calls} |`,
+    `${calls} > {`,
+    `${calls} // note`,
+  ])
+    assert.equal(readDraft(query), null, query);
 });

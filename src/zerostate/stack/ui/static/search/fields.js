@@ -3,6 +3,7 @@
 
 /** @import { Completions } from "./completion.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
+/** @import { Calls, Draft } from "./calls.js" */
 /** @import { Condition } from "./conditions.js" */
 /** @import { Label } from "./labels.js" */
 /** @import { NameCache } from "./names.js" */
@@ -11,6 +12,7 @@ import { h, untrustedText } from "../base/dom.js";
 import { escapeName, truncate } from "../base/format.js";
 import { quoted } from "../base/queries.js";
 import { readableName } from "../base/readable_names.js";
+import { writeDraft } from "./calls.js";
 import { completion } from "./completion.js";
 import {
   CONTAINS,
@@ -22,7 +24,6 @@ import {
   isDuration,
   literalOf,
   wordConditions,
-  writeConditions,
 } from "./conditions.js";
 import { labelsOf } from "./labels.js";
 import { NO_NAMES } from "./names.js";
@@ -49,7 +50,7 @@ const COMPARISONS = [
 /**
  * @param {NameCache} known
  * @param {TimeRange} range
- * @param {(conditions: Condition[]) => void} onChange
+ * @param {(draft: Draft) => void} onChange
  */
 export function conditionFields(known, range, onChange) {
   const words = textField({ placeholder: "In any name, attribute or exception" });
@@ -83,14 +84,23 @@ export function conditionFields(known, range, onChange) {
 
   /** @type {Label[]} */
   let labels = [];
+  /** @type {Calls | null} */
+  let calls = null;
+  /** @type {(text: string, remove: () => unknown) => HTMLElement} */
+  const removable = (text, remove) =>
+    labelItem(text, () => {
+      remove();
+      changed();
+      service.focus();
+    });
   const showLabels = () =>
     labelList.replaceChildren(
+      ...(calls ? [removable(calls.text, () => (calls = null))] : []),
       ...labels.map((label) =>
-        labelItem(label.text(service.value), () => {
-          labels = labels.filter((each) => each !== label);
-          changed();
-          service.focus();
-        }),
+        removable(
+          label.text(service.value),
+          () => (labels = labels.filter((each) => each !== label)),
+        ),
       ),
     );
 
@@ -120,7 +130,7 @@ export function conditionFields(known, range, onChange) {
     showLabels();
     // Always keep one empty row at the end.
     if (!rows.lastElementChild || readRow(rows.lastElementChild, names).length) addRow();
-    onChange(conditions());
+    onChange({ calls, conditions: conditions() });
   };
   /** The service whose operations are listed. */
   let listed = "";
@@ -148,10 +158,12 @@ export function conditionFields(known, range, onChange) {
   element.addEventListener("input", changed);
   return {
     element,
-    /** @param {Condition[]} all */
-    show(all) {
+    /** @param {Draft} draft */
+    show(draft) {
       // Most keystrokes leave the conditions unchanged.
-      if (writeConditions(all) === writeConditions(conditions())) return;
+      if (writeDraft(draft) === writeDraft({ calls, conditions: conditions() })) return;
+      const all = draft.conditions;
+      calls = draft.calls;
       words.value = all
         .filter(({ operator }) => operator === CONTAINS)
         .map(typedText)

@@ -9,7 +9,8 @@ import { h, untrustedText } from "../base/dom.js";
 import { withPrefix } from "../base/prefix.js";
 import { rangePicker } from "../base/timerange.js";
 import { searchUrl } from "./url_state.js";
-import { readConditions, wordsToTraceql, writeConditions } from "./conditions.js";
+import { readDraft, writeDraft } from "./calls.js";
+import { wordsToTraceql } from "./conditions.js";
 import { queryEditor } from "./editor.js";
 import { conditionFields } from "./fields.js";
 import { NO_NAMES } from "./names.js";
@@ -34,8 +35,8 @@ export function searchForm(page, search, known) {
     },
     onSubmit: () => submit(),
   });
-  const fields = conditionFields(known, search.range, (conditions) => {
-    editor.set(writeConditions(conditions));
+  const fields = conditionFields(known, search.range, (draft) => {
+    editor.set(writeDraft(draft));
     changed();
   });
   const unsupportedHint = h(
@@ -68,11 +69,11 @@ export function searchForm(page, search, known) {
   };
   /** @param {string} query */
   const showConditions = (query) => {
-    const conditions = readConditions(wordsToTraceql(query));
-    unsupportedHint.hidden = conditions !== null;
-    fields.element.disabled = conditions === null;
+    const draft = readDraft(wordsToTraceql(query));
+    unsupportedHint.hidden = draft !== null;
+    fields.element.disabled = draft === null;
     // The query may be half-typed, so the builder is disabled but keeps its values.
-    if (conditions) fields.show(conditions);
+    if (draft) fields.show(draft);
   };
   const replace = (/** @type {string} */ query) => {
     editor.set(query);

@@ -90,12 +90,22 @@ function describeWork(kind, name, outcome, service) {
  * @param {Condition} condition
  * @returns {string} Empty if the builder has a field for it.
  */
-function describe({ field, operator, value }) {
+function describe(condition) {
+  const { field, operator, value } = condition;
   if (operator === GROUP) {
-    const first = significantTokens(value).find(({ kind }) => kind === "string");
-    const environment = (first && unquoted(first.text)) || "";
-    return value === ofEnvironment(environment) ? `Environment ${environment}` : value.slice(1, -1);
+    const environment = environmentOf(condition);
+    return environment ? `Environment ${environment}` : value.slice(1, -1);
   }
   const ids = field === "trace:id" && operator === "=~" && LISTED_TRACES.exec(value);
   return ids ? plural(ids[1].split("|").length, "listed trace") : "";
+}
+
+/**
+ * @param {Condition} condition
+ * @returns {string} The environment that it selects, if any.
+ */
+export function environmentOf({ value }) {
+  const first = significantTokens(value).find(({ kind }) => kind === "string");
+  const environment = (first && unquoted(first.text)) || "";
+  return value === ofEnvironment(environment) ? environment : "";
 }
