@@ -10,6 +10,7 @@ import pytest
 
 import kit.stack.spans as kit
 from kit.stack.cli_client import stack_client
+from kit.stack.recording import http
 from kit.stack.spans import batch, of_service, span, trace_id
 from kit.stack.traffic import during, edited, traffic
 from zerostate.cli.mcp.responses import MAX_RESPONSE_CHARS, join_truncated
@@ -191,6 +192,27 @@ def test_query_metrics_has_value_per_step():
     assert _call_tool(
         "query_metrics", traceql='{ name = "x" } | max_over_time(duration)'
     ) == ["no data"]
+
+
+def test_tools_accept_the_intrinsics_of_work():
+    served = partial(span, start_ms=_a_minute_ago_ms(), kind=SpanKind.SERVER)
+    spans = batch(
+        of_service(
+            "shop",
+            served(1, 1, "GET /a", attributes=tuple(http(500).items())),
+            served(2, 1, "GET /b", attributes=tuple(http(404).items()), error=True),
+        )
+    )
+    failed = "{ work:outcome = failed }"
+
+    _, row = _call_tool("find_traces", spans, traceql=failed)
+    _, series = _call_tool(
+        "query_metrics", spans, traceql=f"{failed} | count_over_time() by (work:name)"
+    )
+
+    assert trace_id(1).hex() in row
+    label, _, values = series.rpartition(": ")
+    assert ("GET /a" in label, sum(map(int, values.split()))) == (True, 1)
 
 
 def test_service_graph_lists_edges():

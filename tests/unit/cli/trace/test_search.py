@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from kit.stack.cli_client import asked
+from kit.stack.recording import Recording, http
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, trace_id
 from zerostate.cli.main import main
 from zerostate.cli.options import seconds_of
@@ -17,6 +18,7 @@ from zerostate.cli.trace.search import (
     search,
 )
 from zerostate.errors import ConfigError, InvalidQueryError
+from zerostate.stack.otlp import SpanKind
 
 _STORED = batch(
     of_service(
@@ -54,6 +56,35 @@ def test_search_applies_filters_to_single_span():
 def test_search_combines_traceql_with_filters():
     assert _search_ids(traceql="{ status = error }") == [2]
     assert _search_ids(traceql='{ name = "page" }', min_duration="100ms") == [1]
+
+
+@pytest.mark.parametrize(
+    ("conditions", "names"),
+    [
+        ({"traceql": "{ work:outcome = failed }"}, ["GET /a", "GET /b/7"]),
+        ({"traceql": "{ work:outcome = failed }", "min_duration": "1s"}, ["GET /b/7"]),
+        ({"traceql": "{ work:outcome = rejected }", "service": "api"}, ["GET /c"]),
+        ({"traceql": '{ work:name = "GET /b/?" }'}, ["GET /b/7"]),
+        ({"traceql": "{ work:kind = job }"}, ["nightly"]),
+    ],
+)
+def test_search_accepts_the_intrinsics_of_work(conditions, names):
+    spans = Recording()
+    added = [
+        spans.add("api GET /a", 5, facts=http(500)),
+        spans.add("api GET /b/7", 4, 2, facts=http(503)),
+        spans.add("api GET /c", 3, facts=http(404), error="NotFound"),
+        spans.add("api GET /d", 2, facts=http(200)),
+        spans.add("api nightly", 1, kind=SpanKind.INTERNAL),
+    ]
+
+    traces, _ = asked(
+        lambda query: search(query, Conditions(**conditions), start_ns=T0_NS, limit=9),
+        spans.batch(),
+    )
+
+    expected = [each.trace_id.hex() for each in added if each.name in names]
+    assert [each.trace_id for each in traces] == expected
 
 
 @pytest.mark.parametrize(

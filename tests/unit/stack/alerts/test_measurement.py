@@ -9,8 +9,10 @@ from starlette.applications import Starlette
 
 from kit.stack.alerts import Stack
 from kit.stack.client import AppClient
+from kit.stack.recording import http
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.alerts import AlertsApi
+from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import MemoryStore
 
 _MINUTE_MS = 60_000
@@ -82,8 +84,22 @@ _FAILING = [
     *_every_minute("a", range(10)),
     *_every_minute("a", range(10, 40), error=True),
 ]
+_SERVED = {"kind": SpanKind.SERVER}
+_UNMARKED = [
+    *_every_minute("a", range(10), attributes=tuple(http(200).items()), **_SERVED),
+    *_every_minute("a", range(10, 20), attributes=tuple(http(500).items()), **_SERVED),
+    *_every_minute("a", range(20, 40), attributes=tuple(http(200).items()), **_SERVED),
+    *_every_minute(
+        "b", range(40), attributes=tuple(http(404).items()), error=True, **_SERVED
+    ),
+]
 _SUCCESS_RATIO = "({ status != error } | rate() by (name)) / ({ } | rate() by (name))"
 _CASES = {
+    "failed work without an error status": (
+        _rules("{ work:outcome = failed } | count_over_time() by (name) > 0"),
+        _UNMARKED,
+        [("a", 11, 25)],
+    ),
     "silent group": (_rules(_SILENT), _GAP, [("gap", 15, 26)]),
     "silent group with for": (_rules(_SILENT, "for: 3m"), _GAP, [("gap", 18, 26)]),
     "share of total": (

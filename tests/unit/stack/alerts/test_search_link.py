@@ -25,6 +25,11 @@ from zerostate.stack.traceql import parse
             '{ } | { status = error } | { .code = "500" || .code = 500 }',
         ),
         (
+            "{ work:kind = request } | rate() by (work:name, work:outcome) > 1",
+            {"work:name": "GET /a", "work:outcome": "failed"},
+            '{ work:kind = request } | { work:name = "GET /a" } | { work:outcome = "failed" }',
+        ),
+        (
             '{ } | rate() by (span."user name") > 1',
             {"span.user name": "Ann"},
             '{ } | { span."user name" = "Ann" }',
