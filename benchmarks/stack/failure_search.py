@@ -18,11 +18,13 @@ import random
 import signal
 import statistics
 import time
+import urllib.error
 import urllib.parse
 import urllib.request
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack
+from http import HTTPStatus
 from pathlib import Path
 
 from benchmarks.support.incident_api import TIMEOUT_S, await_evaluation, export
@@ -51,6 +53,7 @@ ROUND_S = 30
 PERIOD_S = 600
 SPANS_PER_S = 1_000
 EXPORT_PODS = 25
+MAX_ATTEMPTS = 3
 
 
 def request_spans(rng: random.Random, start_ns: int, *, fails: bool) -> list[Span]:
@@ -173,12 +176,25 @@ def store_rounds(engine: Engine, times_s: range) -> None:
         get(stack, "/api/zs/operations", start=times_s.start, end=times_s.stop + 60)
 
 
+def await_error_groups(stack: Server, times_s: range) -> None:
+    for _ in range(MAX_ATTEMPTS):
+        try:
+            get(stack, "/api/zs/errors", start=times_s.start, end=times_s.stop)
+        except urllib.error.HTTPError as error:
+            # Queries time out while the engine aggregates rollups.
+            if error.code != HTTPStatus.SERVICE_UNAVAILABLE:
+                raise
+        else:
+            return
+    raise SystemExit("The error groups are unavailable; run this on idle cores.")
+
+
 def evaluate_and_pause_s(engine: Engine, stack: Server, times_s: range) -> float:
     """Return the engine's CPU time for a stack to catch up. The stack is stopped afterwards."""
     before_s = engine.query_cpu_s()
     os.kill(stack.pid, signal.SIGCONT)
     await_evaluation(stack)
-    get(stack, "/api/zs/errors", start=times_s.start, end=times_s.stop)
+    await_error_groups(stack, times_s)
     cpu_when_idle_s(engine.pid)
     os.kill(stack.pid, signal.SIGSTOP)
     return engine.query_cpu_s() - before_s

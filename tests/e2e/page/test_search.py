@@ -1,7 +1,6 @@
 """Browser tests of trace search."""
 
 import re
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -11,10 +10,9 @@ from playwright.sync_api import Browser, Locator, Page, expect
 from kit.page.access import accessible
 from kit.page.spans import MARKUP_NAME, TASK_ID
 from kit.processes.stack import StackProcess
-from kit.stack.recording import Recording, http
-from kit.stack.spans import T0_NS
-from kit.stack.temp_store import query_client
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.selection.call_queries import call_queries
+from zerostate.stack.selection.request_queries import Scope
+from zerostate.stack.store import CallMetrics, Connection, Durations
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
@@ -87,21 +85,13 @@ def test_label_of_a_figure_can_be_narrowed_and_removed(page: Page, ui: str) -> N
     expect(labels).to_be_hidden()
 
 
-def _edge_queries() -> dict[str, str]:
-    spans = Recording()
-    for status in (200, 404, 500):
-        call = spans.add("web GET", 1, kind=SpanKind.CLIENT, facts=http(status))
-        spans.add("api GET /item", 1, parent=call, facts=http(status))
-    spans.add("web GET", 1, kind=SpanKind.CLIENT, facts=http(0), error="timeout")
-    times = {"start": T0_NS, "end": T0_NS + 120 * 10**9}
-    graph = query_client(spans.batch()).get("/api/zs/service-graph", params=times)
-    return next(e["traces"] for e in graph.json()["calls"] if e["server"] == "api")
-
-
 def test_label_of_an_edge_can_be_narrowed_and_removed(page: Page, ui: str) -> None:
-    with ThreadPoolExecutor() as pool:
-        # Playwright occupies the event loop of this thread.
-        queries = pool.submit(_edge_queries).result()
+    calls = Durations(), Durations()
+    edge = CallMetrics(
+        0, "web", "api", Connection.REQUEST, 1, *calls, peers=("api:80",)
+    )
+    ends = Scope.of_service("web"), Scope.of_service("api")
+    queries = call_queries(edge, *ends, has_failures=True, has_rejections=True)
     page.goto(f"{ui}/search?{urlencode({'traceql': queries['all']})}")
     labels = page.get_by_role("list", name="Selected filters")
     expect(labels).to_contain_text("Calls from web to api")
