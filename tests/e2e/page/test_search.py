@@ -86,9 +86,15 @@ def test_label_of_a_figure_can_be_narrowed_and_removed(page: Page, ui: str) -> N
 
 
 def test_label_of_an_edge_can_be_narrowed_and_removed(page: Page, ui: str) -> None:
-    calls = Durations(), Durations()
     edge = CallMetrics(
-        0, "web", "api", Connection.REQUEST, 1, *calls, peers=("api:80",)
+        minute=0,
+        client="web",
+        server="api",
+        connection=Connection.REQUEST,
+        failed=1,
+        client_durations=Durations(),
+        server_durations=Durations(),
+        peers=("api:80",),
     )
     ends = Scope.of_service("web"), Scope.of_service("api")
     queries = call_queries(edge, *ends, has_failures=True, has_rejections=True)
