@@ -138,7 +138,6 @@ def _raiser(exceptions: Sequence[Sequence[str]]) -> str:
     return next((e for e, count in frames.items() if 2 * count > frames.total()), "")
 
 
-@rule
 def _broker_client(error: str, exceptions: Sequence[Sequence[str]]) -> str:
     """Return the client library that failed to reach a broker in most failures, or ''.
 

@@ -116,7 +116,6 @@ def logged_exception(
             )
 
 
-@rule
 def _starts_late(case: Case, pattern: LogPattern) -> bool:
     """Return whether a message was first logged too long after a fault began to be its reason."""
     times_s = np.sort(pattern.times_s)

@@ -86,7 +86,6 @@ def reasons_of(case: Case) -> list[Reason]:
     return list(found.values())[:MAX_REASONS]
 
 
-@rule
 def _is_weaker(attribute: Reason, found: Mapping[str, Reason]) -> bool:
     """Return whether a shared value separates the requests less clearly than their table or lock.
 
