@@ -379,6 +379,7 @@ test("severityOf is red if requests failed or stopped, whatever the effect", () 
     [{ effect: "slow", failedRequests: 925 }, "error"],
     [{ effect: "slow", failedRequests: 0 }, "warn"],
     [{ effect: "silent", failedRequests: 0 }, "error"],
+    [{ effect: "slow", mechanism: { kind: "stopped" }, failedRequests: 0 }, "error"],
     [{ effect: "failing", symptom: "logging_errors", failedRequests: 0 }, "warn"],
   ];
   for (const [incident, expected] of cases) assert.equal(severityOf(incident), expected);

@@ -172,12 +172,14 @@ export function isSymptom(
 }
 
 /**
- * Return the class of an incident's colour. It is red if requests failed or stopped, whatever the cause.
+ * Return the class of an incident's colour. It is red if requests failed, or work stopped, whatever the cause.
  *
  * @param {Incident} incident
  */
-export const severityOf = ({ failedRequests, effect, symptom }) =>
-  failedRequests > 0 || (["failing", "silent"].includes(effect) && symptom !== "logging_errors")
+export const severityOf = ({ failedRequests, effect, symptom, mechanism }) =>
+  failedRequests > 0 ||
+  mechanism?.kind === "stopped" ||
+  (["failing", "silent"].includes(effect) && symptom !== "logging_errors")
     ? "error"
     : "warn";
 
