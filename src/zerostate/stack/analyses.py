@@ -5,7 +5,6 @@ from typing import Final, final
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.readings import Readings
 from zerostate.stack.derived.scheduler import Scheduler
-from zerostate.stack.derived.weighted_rollups import with_inferred_weights
 from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.findings.stored import StoredFindings
 from zerostate.stack.incidents.evaluator import Evaluator
@@ -30,8 +29,7 @@ class Analyses:
         self.evaluator.offers.extend([readings.share, self.errors.history.marked.offer])
         self.statements: Final = StoredStatements(self.evaluator, readings)
         self.findings: Final = StoredFindings(self.evaluator, readings)
-        weighted = with_inferred_weights(reader, data.sources.rates)
-        self.requests: Final = StoredRequests(weighted, self.evaluator, readings)
+        self.requests: Final = StoredRequests(reader, self.evaluator, readings)
         self.scheduler: Final = Scheduler(
             data,
             urgent=[self.evaluator, self.errors.history],

@@ -58,31 +58,34 @@ async def count_period(
     The steps that the sample has cut are read in full, unless they are too large for that.
     `starts_ns` further restricts the spans that count.
     """
-    sample = rates.weighted(sample)
     parts: list[Counts] = []
     pending: dict[int, Spans] = {}
     first_s = times_s.start
     for step_s in (each for each in sample.cut_steps_s if each < times_s.stop):
         if sum(len(each.rows) for each in pending.values()) >= _MAX_PENDING_SPANS:
-            counts = await asyncio.to_thread(_count, sample, pending, starts_ns)
+            counts = await asyncio.to_thread(_count, sample, pending, starts_ns, rates)
             parts.append(counts.during(range(first_s, step_s)))
             first_s = max(first_s, step_s)
             pending = {}
         first_ns = step_s * NS_PER_S
         last_ns = first_ns + STEP_NS - 1
         with suppress(TooManySpansError):
-            whole = await samples.of_range(first_ns, last_ns, BUCKETS)
-            pending[step_s] = rates.weighted(whole)
+            pending[step_s] = await samples.of_range(first_ns, last_ns, BUCKETS)
 
     def total() -> Counts:
-        rest = _count(sample, pending, starts_ns).during(range(first_s, times_s.stop))
+        rest = _count(sample, pending, starts_ns, rates).during(
+            range(first_s, times_s.stop)
+        )
         return Counts.join([*parts, rest]) if parts else rest
 
     return await asyncio.to_thread(total)
 
 
 def _count(
-    sample: Spans, steps: Mapping[int, Spans], starts_ns: range | None
+    sample: Spans,
+    steps: Mapping[int, Spans],
+    starts_ns: range | None,
+    rates: InferredRates,
 ) -> Counts:
     """Count a sample in which some steps are replaced."""
     if steps:
@@ -93,8 +96,8 @@ def _count(
         if starts_ns is not None:
             is_counted = spans.start_in(starts_ns)
         return Counts(
-            StatementCounts.of(spans, STEP_S, is_counted),
-            RequestCounts.of(spans, STEP_S, is_counted),
+            StatementCounts.of(rates.weighted(spans), STEP_S, is_counted),
+            RequestCounts.of(spans, STEP_S, is_counted, rates.span_weights(spans)),
         )
 
 

@@ -11,7 +11,7 @@ from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.reading.columns.arrays import encode
 from zerostate.trace_analysis.reading.columns.spans import Array, Spans
 from zerostate.trace_analysis.sampling.history import RateHistory
-from zerostate.trace_analysis.sampling.inference import weight_of
+from zerostate.trace_analysis.sampling.inference import TRACE, weight_of
 
 _UNSAMPLED: Final = RateHistory()
 
@@ -27,6 +27,15 @@ def services_of(spans: Spans) -> tuple[list[Service], Array]:
     own = (Service(e.name, e.namespace, e.environment) for e in spans.origins)
     codes = encode(own, indices)
     return list(indices), codes[spans.rows["origin"]]
+
+
+def traces_of(rows: Array) -> Array:
+    """Return a `TRACE` row for each row of `Spans`."""
+    traces = np.empty(len(rows), TRACE)
+    traces["at_s"] = rows["start_s"]
+    traces["high"] = rows["trace_high"]
+    traces["low"] = rows["trace_low"]
+    return traces
 
 
 @final
@@ -55,20 +64,25 @@ class InferredRates:
         return sorted(each for each in changes if each in minutes[1:])
 
     def weights(
-        self, services: Iterable[Service], codes: Array, minutes: Array
+        self, services: Iterable[Service], codes: Array, traces: Array
     ) -> Array:
-        """Return the weight of each row, given the index of its service and its minute."""
+        """Return the weight of each `TRACE` row, given the index of its service."""
         weights = np.ones(len(codes))
         for code, history in enumerate(map(self.of, services)):
             if history is not _UNSAMPLED:
                 is_own = codes == code
-                weights[is_own] = history.weights_at(minutes[is_own])
+                weights[is_own] = history.trace_weights(traces[is_own])
         return weights
+
+    def span_weights(self, spans: Spans) -> Array:
+        if not self:
+            return np.ones(len(spans.rows))
+        return self.weights(*services_of(spans), traces_of(spans.rows))
 
     def weighted(self, spans: Spans) -> Spans:
         """Multiply the recorded weights of spans by the inferred ones."""
         if not self:
             return spans
         rows = spans.rows.copy()
-        rows["weight"] *= self.weights(*services_of(spans), rows["start_s"] // 60)
+        rows["weight"] *= self.span_weights(spans)
         return spans._replace(rows=rows)

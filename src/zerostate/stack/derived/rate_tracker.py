@@ -6,12 +6,16 @@ from typing import Final, final
 import numpy as np
 
 from zerostate.stack.derived.database import Database
-from zerostate.stack.derived.inferred_rates import InferredRates, key_of, services_of
+from zerostate.stack.derived.inferred_rates import (
+    InferredRates,
+    key_of,
+    services_of,
+    traces_of,
+)
 from zerostate.stack.store.capabilities.period_sample import STEP_S
 from zerostate.trace_analysis.reading.columns.arrays import combine
 from zerostate.trace_analysis.reading.columns.spans import Array, Spans
 from zerostate.trace_analysis.sampling.history import RateHistory
-from zerostate.trace_analysis.sampling.inference import TRACE
 
 _RECORDS: Final = "sampling"
 
@@ -41,8 +45,9 @@ class RateTracker:
     def observe(self, spans: Spans, times_s: range) -> None:
         """Revise and publish the rates, given all spans of some entire steps."""
         for key, new in _traces_by_service(spans, times_s):
-            traces = _with_context(new, self._contexts.pop(key, new[:0]), times_s)
             history = self._histories.get(key, RateHistory())
+            context = _adjacent(self._contexts.pop(key, new[:0]), history, times_s)
+            traces = _distinct(np.concatenate([context, new]))
             self._histories[key] = history.with_traces(traces)
             self._contexts[key] = _nearest(traces, times_s)
             if len(self._contexts) > _MAX_CONTEXTS:
@@ -94,10 +99,7 @@ def _traces_by_service(spans: Spans, times_s: range) -> Iterator[tuple[str, Arra
     )
     if not len(at):
         return
-    traces = np.empty(len(at), TRACE)
-    traces["at_s"] = starts_s[at]
-    traces["high"] = spans.rows["trace_high"][at]
-    traces["low"] = spans.rows["trace_low"][at]
+    traces = traces_of(spans.rows.take(at))
     steps = (traces["at_s"] - times_s.start) // STEP_S
     _, groups = combine(codes[at], steps)
     # No sampler decides by the last bits of an id, so choosing by them skews nothing.
@@ -116,11 +118,18 @@ def _distances_s(traces: Array, times_s: range) -> Array:
     return np.asarray(np.maximum(times_s.start - at_s, at_s - times_s[-1]))
 
 
-def _with_context(new: Array, context: Array, times_s: range) -> Array:
+def _adjacent(context: Array, history: RateHistory, times_s: range) -> Array:
+    """Select the traces outside a range, unless other minutes may have been examined in between."""
     distances_s = _distances_s(context, times_s)
-    is_near = (distances_s > 0) & (distances_s <= _CONTEXT_S)
-    traces = np.concatenate([context[is_near], new])
-    # A trace that enters a service repeatedly is evidence only once.
+    is_latest = context["at_s"].max(initial=0) // 60 == history.last_minute
+    is_continued = is_latest and times_s.start // 60 >= history.last_minute
+    return np.asarray(
+        context[(distances_s > 0) & (is_continued | (distances_s <= _CONTEXT_S))]
+    )
+
+
+def _distinct(traces: Array) -> Array:
+    """Keep one row of each trace, which is evidence only once."""
     _, firsts = np.unique(traces["high"] ^ traces["low"], return_index=True)
     return np.asarray(traces[firsts])
 

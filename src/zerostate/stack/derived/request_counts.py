@@ -77,6 +77,7 @@ class Key(NamedTuple):
         views: A combination of `View`.
         recorded_name: The name of the stored spans, if `name` is another.
         inferences: A combination of `Inference`.
+        inferred_weight: The factor for unrecorded sampling. Histograms omit it, like span metrics.
     """
 
     service: str
@@ -92,6 +93,7 @@ class Key(NamedTuple):
     is_estimate: bool
     recorded_name: str = ""
     inferences: int = 0
+    inferred_weight: float = 1
 
     @property
     def identity(self) -> Service:
@@ -103,6 +105,15 @@ class Histogram(NamedTuple):
     key: Key
     durations: Durations
     slowest: Exemplar
+
+    def with_inferred_weight(self) -> "Histogram":
+        key = self.key
+        if key.inferred_weight == 1:
+            return self
+        return self._replace(
+            key=key._replace(is_estimate=True, inferred_weight=1),
+            durations=self.durations.scaled(key.inferred_weight),
+        )
 
 
 class Packed(NamedTuple):
@@ -133,7 +144,13 @@ class RequestCounts:
     missing_s: frozenset[int] = frozenset()
 
     @classmethod
-    def of(cls, spans: Spans, step_s: int, is_counted: Array) -> Self:
+    def of(
+        cls,
+        spans: Spans,
+        step_s: int,
+        is_counted: Array,
+        inferred_weights: Array | None = None,
+    ) -> Self:
         """Count the spans of a mask. The others only complete their traces."""
         requests = RequestColumns(spans)
         spans = requests.named
@@ -151,8 +168,9 @@ class RequestCounts:
         recorded = encode((each.recorded_name for each in spans.shapes), names)
         columns += rows["origin"], is_estimate, recorded[rows["shape"]]
         columns.append(_inferences(requests, at, views))
-        examples, groups = combine(*columns)
-        fields = zip(*(each[examples].tolist() for each in columns), strict=True)
+        factors = np.ones(len(at)) if inferred_weights is None else inferred_weights[at]
+        examples, groups = combine(*columns, np.unique(factors, return_inverse=True)[1])
+        fields = zip(*(e[examples].tolist() for e in (*columns, factors)), strict=True)
         keys: dict[Key, int] = {}
         cells = np.empty(len(at), _CELL)
         cells["key"] = encode(_keys(fields, list(names), spans), keys)[groups]
@@ -367,7 +385,7 @@ def _keys(
     fields: Iterable[Sequence[int]], names: Sequence[str], spans: Spans
 ) -> Iterator[Key]:
     for name, kind, has_error_status, views, work, outcome, *rest in fields:
-        code, is_estimate, recorded_name, inferences = rest
+        code, is_estimate, recorded_name, inferences, inferred_weight = rest
         origin = spans.origins[code]
         yield Key(
             origin.name,
@@ -383,6 +401,7 @@ def _keys(
             bool(is_estimate),
             names[recorded_name],
             inferences,
+            inferred_weight,
         )
 
 

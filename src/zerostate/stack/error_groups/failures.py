@@ -8,10 +8,10 @@ import numpy as np
 
 from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.error_groups.signature import Failure
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
 from zerostate.trace_analysis.reading.columns.arrays import combine, encode, largest_of
 from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.sampling.inference import TRACE
 from zerostate.units import NS_PER_S
 
 if TYPE_CHECKING:
@@ -157,8 +157,11 @@ class Failures(NamedTuple):
             e.signature.service._replace(environment=e.environment) for e in self.causes
         )
         codes = encode(own, services)[rows["cause"][at]]
-        minutes = rows["start_ns"][at] // MINUTE_NS
-        rows["weight"][at] *= rates.weights(services, codes, minutes)
+        traces = np.empty(len(at), TRACE)
+        traces["at_s"] = rows["start_ns"][at] // NS_PER_S
+        ids = np.frombuffer(rows["trace_id"][at].tobytes(), ">u8").reshape(-1, 2)
+        traces["high"], traces["low"] = ids.T
+        rows["weight"][at] *= rates.weights(services, codes, traces)
         return self._replace(data=rows.tobytes())
 
     def where(self, selected: Array) -> Self:

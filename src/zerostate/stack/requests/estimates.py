@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import cache
 from typing import NamedTuple
 
+from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.derived.request_counts import Histogram, Key, RequestCounts, View
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
@@ -32,7 +33,11 @@ class _SpanClass(NamedTuple):
     has_error_status: bool
 
 
-def estimate(spans: Iterable[OperationMetrics], known: RequestCounts) -> RequestCounts:
+def estimate(
+    spans: Iterable[OperationMetrics],
+    known: RequestCounts,
+    rates: InferredRates | None = None,
+) -> RequestCounts:
     """Return the requests among spans, given those that have been counted in the same steps.
 
     A step without counts is taken to resemble the latest one that has some. Blocks.
@@ -68,7 +73,10 @@ def estimate(spans: Iterable[OperationMetrics], known: RequestCounts) -> Request
             at_s, _literal_key(own), durations, max(row.slowest for row in rows)
         )
         if not steps:
-            histograms.append(total)
+            weight = rates.weight(own.service, at_s // 60) if rates else 1
+            histograms.append(
+                total._replace(key=total.key._replace(inferred_weight=weight))
+            )
         elif at_s in steps and _is_whole(steps[at_s], total):
             histograms += steps[at_s]
         else:

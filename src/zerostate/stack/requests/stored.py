@@ -52,6 +52,7 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
     def __init__(self, reader: Reader, evaluator: Consumer, readings: Readings) -> None:
         super().__init__(evaluator, readings)
         self._metrics = reader.operation_metrics
+        self._estimate = partial(estimate, rates=self.data.sources.rates)
 
     async def figures(
         self, query: MetricsQuery, view: View, *, waits: bool
@@ -72,7 +73,7 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         if counts is None:
             spans = await self._metrics(query)
             counts = await asyncio.to_thread(
-                lambda: estimate(spans, RequestCounts()).with_keys(select)
+                lambda: self._estimate(spans, RequestCounts()).with_keys(select)
             )
         return await asyncio.to_thread(RequestFigures, counts, is_complete=is_complete)
 
@@ -132,7 +133,7 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         # The previous minute shows what the spans of a new one mean. It goes to a step without spans.
         previous = self._counted(query, recent, range(run.start - 1, run.start))
         example = RequestCounts.join(list(previous)).in_steps(-1, 2**62)
-        return estimate(
+        return self._estimate(
             spans, RequestCounts.join([own, replace(example, missing_s=frozenset())])
         )
 
@@ -190,7 +191,7 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
 
         def complete() -> dict[int, RequestCounts]:
             known = RequestCounts.join(list(sampled.values()))
-            return {**offers, **_by_minute(estimate(spans, known), sampled)}
+            return {**offers, **_by_minute(self._estimate(spans, known), sampled)}
 
         return await asyncio.to_thread(complete) if sampled else offers
 

@@ -10,6 +10,7 @@ import numpy as np
 
 from zerostate.trace_analysis.reading.columns.spans import Array
 from zerostate.trace_analysis.sampling.inference import Rate, infer_rates, weight_of
+from zerostate.trace_analysis.sampling.samplers import positions
 
 
 class RateHistory(NamedTuple):
@@ -29,8 +30,21 @@ class RateHistory(NamedTuple):
         return self.rates[max(bisect_right(self.starts, minute) - 1, 0)]
 
     def weights_at(self, minutes: Array) -> Array:
-        periods = np.searchsorted(self.starts[1:], minutes, side="right")
-        return np.asarray(np.array(list(map(weight_of, self.rates)))[periods])
+        return np.asarray(
+            np.array(list(map(weight_of, self.rates)))[self._periods(minutes)]
+        )
+
+    def trace_weights(self, traces: Array) -> Array:
+        """Return the weight of each `TRACE` row. An id above the ratio has passed another sampler."""
+        periods = self._periods(traces["at_s"] // 60)
+        weights = np.ones(len(traces))
+        for period in np.unique(periods).tolist():
+            if rate := self.rates[period]:
+                is_kept = (
+                    positions(rate.sampler, traces["high"], traces["low"]) < rate.ratio
+                )
+                weights[is_kept & (periods == period)] = weight_of(rate)
+        return weights
 
     def weight_changes(self) -> Iterator[int]:
         """Yield the minutes whose weight differs from that of the minute before."""
@@ -55,6 +69,9 @@ class RateHistory(NamedTuple):
         """Drop the periods that ended before a minute."""
         first = max(bisect_right(self.starts, minute) - 1, 0)
         return self._replace(starts=self.starts[first:], rates=self.rates[first:])
+
+    def _periods(self, minutes: Array) -> Array:
+        return np.asarray(np.searchsorted(self.starts[1:], minutes, side="right"))
 
     @classmethod
     def _of_periods(

@@ -10,9 +10,10 @@ from starlette.applications import Starlette
 
 from kit.stack.head_samplers import python
 from kit.stack.incidents import watched
-from kit.stack.recording import Recording
+from kit.stack.recording import JOBS, Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.otlp import SpanKind
 
 
 def add_traffic(recording, name, times_s, ratio, failing_s=(), **fields):
@@ -150,3 +151,70 @@ def test_rate_survives_a_restart_and_is_stored_without_names():
         0,
         True,
     )
+
+
+def test_traces_that_another_sampler_kept_count_once():
+    recording = Recording()
+    add_traffic(recording, "web GET /", range(1_200), 0.25)
+    rng = random.Random(0)
+    for at_s in range(0, 1_200, 60):
+        above_the_ratio = rng.getrandbits(128) | 1 << 63
+        recording.query("web POST /refund", at_s, error="no", trace=above_the_ratio)
+
+    async def run():
+        async with watched(recording.batch()) as stack:
+            stack.clock.now_s = 1_300
+            return await get(stack, "endpoints"), await get(stack, "errors")
+
+    endpoints, errors = asyncio.run(run())
+
+    sampled, unsampled = map(figures, endpoints["operations"])
+    assert (sampled[2], unsampled) == (True, (20, 20, False))
+    assert [each["count"] for each in errors["groups"]] == [20]
+
+
+def test_rate_ends_even_if_later_requests_are_hours_apart():
+    recording = Recording()
+    add_traffic(recording, "web GET /", range(600), 0.1)
+    later_s = range(7_200, 14 * 7_200, 7_200)
+    add_traffic(recording, "web GET /", later_s, 1)
+
+    async def run():
+        async with watched() as stack:
+            for end_s in range(600, later_s.stop, 7_200):
+                await stack.store.write(recording.batch(end_s - 7_200, end_s))
+                await stack.body(end_s)
+            return await get(stack, "services", 3_600, later_s.stop)
+
+    assert figures(*asyncio.run(run())["services"]) == (len(later_s), 0, False)
+
+
+def test_trace_that_enters_a_service_repeatedly_is_evidence_once():
+    recording = Recording()
+    rng = random.Random(0)
+    for first_s in range(14):
+        trace_id = rng.getrandbits(128) & ~(1 << 63)
+        recording.serve("web GET /", range(first_s, 600, 20), trace=trace_id)
+
+    async def run():
+        async with watched(recording.batch()) as stack:
+            stack.clock.now_s = 700
+            return await get(stack, "services")
+
+    assert figures(*asyncio.run(run())["services"]) == (14 * 30, 0, False)
+
+
+def test_edge_from_a_topic_has_the_weight_of_its_consumer():
+    recording = Recording()
+    rng = random.Random(0)
+    for at_s in range(100):
+        fields = {"kind": SpanKind.CONSUMER, "facts": JOBS}
+        trace_id = rng.getrandbits(128) & ~(3 << 62)
+        recording.add("worker process", at_s, trace=trace_id, **fields)
+
+    async def run():
+        async with watched(recording.batch()) as stack:
+            stack.clock.now_s = 700
+            return await get(stack, "service-graph")
+
+    assert figures(*asyncio.run(run())["calls"]) == (400, 0, True)
