@@ -25,6 +25,8 @@ class Report:
     summary: str
     failed_requests: int | None = None
     """The count of its incident at the end of the recording, if that still exists."""
+    reasons: tuple[str, ...] = ()
+    """The claims of its reasons, without their evidence."""
 
 
 @dataclass(frozen=True)
@@ -54,6 +56,27 @@ class Match:
         if self.report is None or self.fault.reason is None or not self.has_place:
             return False
         return bool(self.fault.reason.search(self.report.summary[:SUMMARY_CHARACTERS]))
+
+    @property
+    def are_reasons_comparable(self) -> bool:
+        is_labelled = bool(self.fault.reason or self.fault.true_reasons)
+        return self.report is not None and is_labelled
+
+    @property
+    def false_reasons(self) -> list[str]:
+        """The reasons of its report, and of the updates of that, which no label allows."""
+        if self.report is None or not self.are_reasons_comparable:
+            return []
+        updates = [
+            e.report for e in self.notifications if e.report.id == self.report.id
+        ]
+        stated = [text for each in (self.report, *updates) for text in each.reasons]
+        allowed = list(filter(None, (self.fault.reason, *self.fault.true_reasons)))
+        return [
+            text
+            for text in dict.fromkeys(stated)
+            if not any(pattern.search(text) for pattern in allowed)
+        ]
 
     @property
     def has_count(self) -> bool:

@@ -32,6 +32,8 @@ class Fault:
     reason: re.Pattern[str] | None
     failed_requests: int | None = None
     """The failures that the client saw, if they were recorded."""
+    true_reasons: tuple[re.Pattern[str], ...] = ()
+    """What a report may also state, although it does not suffice as the `reason`."""
 
 
 @dataclass(frozen=True)
@@ -142,6 +144,9 @@ def _fault(label: _JsonObject) -> Fault:
         cause=_pattern(label, "cause", re.IGNORECASE),
         reason=_pattern(label, "reason") if "reason" in label else None,
         failed_requests=_count(label, "failed") if "failed" in label else None,
+        true_reasons=_patterns(label, "true_reasons")
+        if "true_reasons" in label
+        else (),
     )
 
 
@@ -161,6 +166,11 @@ def _pattern(label: _JsonObject, key: str, flags: int = 0) -> re.Pattern[str]:
         return re.compile(_string(label, key), flags)
     except re.error as error:
         raise _invalid(label, key, f"a regular expression ({error})") from error
+
+
+def _patterns(label: _JsonObject, key: str) -> tuple[re.Pattern[str], ...]:
+    items = {f"{key}[{index}]": each for index, each in enumerate(_list(label, key))}
+    return tuple(_pattern(items, name) for name in items)
 
 
 def _time_s(label: _JsonObject, key: str) -> float:

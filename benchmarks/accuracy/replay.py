@@ -2,7 +2,9 @@
 
 import math
 from collections import defaultdict
+from collections.abc import Mapping
 from dataclasses import replace
+from typing import Any
 
 from benchmarks.accuracy.exports import Export, Telemetry
 from benchmarks.accuracy.matching import Notification, Report
@@ -36,6 +38,7 @@ async def imported_reports(telemetry: Telemetry) -> list[Report]:
             cause=incident["causes"][0]["name"] if incident["causes"] else "",
             summary=incident["summary"],
             failed_requests=incident["failedRequests"],
+            reasons=_claims(incident),
         )
         for incident in listing["incidents"]
     ]
@@ -53,16 +56,26 @@ async def live_notifications(telemetry: Telemetry) -> list[Notification]:
             await stack.write(exports.get(number, []), with_heartbeats=True)
             await stack.evaluate()
             await stack.notify()
-        return [await _with_final_count(stack, each) for each in stack.notifications]
+        return [await _with_final_state(stack, each) for each in stack.notifications]
 
 
-async def _with_final_count(stack: VirtualStack, sent: Notification) -> Notification:
-    """Add the count of the linked incident, because an opening precedes most failures."""
+async def _with_final_state(stack: VirtualStack, sent: Notification) -> Notification:
+    """Add the count and the reasons of the linked incident, which change without a message."""
     if sent.event is None:
         return sent
     incident = await stack.listing.incident(sent.report.id, waits=False)
-    failed = incident["failedRequests"] if incident else None
-    return replace(sent, report=replace(sent.report, failed_requests=failed))
+    if not incident:
+        return sent
+    report = replace(
+        sent.report,
+        failed_requests=incident["failedRequests"],
+        reasons=(*sent.report.reasons, *_claims(incident)),
+    )
+    return replace(sent, report=report)
+
+
+def _claims(incident: Mapping[str, Any]) -> tuple[str, ...]:
+    return tuple(reason["text"] for reason in incident.get("reasons", []))
 
 
 def _exports_by_round(telemetry: Telemetry) -> dict[int, list[Export]]:

@@ -85,6 +85,7 @@ def _figures(recording: Recording, mode: Mode) -> Figures:
         sum(match.has_count for match in score.matches),
         -len(score.extra_reports),
         -len(score.false_notifications),
+        -sum(bool(match.false_reasons) for match in score.matches),
     ]
 
 

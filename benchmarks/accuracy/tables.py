@@ -9,8 +9,8 @@ from benchmarks.accuracy.matching import Match, Report, Score
 from benchmarks.accuracy.rule_counts import Decisions, count_subjects
 
 _HEADER = (
-    *("recording", "mode", "faults", "time", "place", "reason", "count", "extra"),
-    *("notifications/fault", "false", "other", "delay"),
+    *("recording", "mode", "faults", "time", "place", "reason", "count"),
+    *("false reasons", "extra", "notifications/fault", "false", "other", "delay"),
 )
 _NOT_APPLICABLE = "-"
 
@@ -76,6 +76,8 @@ def detail_lines(result: Result) -> Iterator[str]:
                     f"  {title:<12} the client saw {fault.failed_requests} failures,"
                     f" and the incident has {match.report.failed_requests}"
                 )
+        for reason in match.false_reasons:
+            yield f"    false reason: {reason}"
         for notification in match.notifications:
             if notification.report != match.report:
                 yield _report_line("  also sent", notification.report)
@@ -94,10 +96,14 @@ def _row(name: str, mode: Mode, scores: Sequence[Score]) -> list[object]:
     delays_s = [match.delay_s for match in matches if match.delay_s is not None]
     false_count = sum(len(score.false_notifications) for score in scores)
     other_count = sum(len(score.other_notifications) for score in scores)
+    misled = [
+        bool(each.false_reasons) for each in matches if each.are_reasons_comparable
+    ]
     diagnosis = [
         sum(match.has_place for match in matches),
         _fraction(reasons),
         _fraction([match.has_count for match in matches if match.is_count_comparable]),
+        sum(misled) if misled else _NOT_APPLICABLE,
     ]
     return [
         name,

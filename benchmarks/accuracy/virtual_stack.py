@@ -130,10 +130,23 @@ async def _unprocessed(body: bytes) -> list[bytes]:
     return [body]
 
 
+def claim_of(line: str) -> str:
+    """Return a notification's reason without the evidence in its last parentheses."""
+    text, depth = line.removesuffix("."), 0
+    for index in reversed(range(len(text))):
+        depth += (text[index] == ")") - (text[index] == "(")
+        if depth == 0:
+            return text[:index].rstrip() if text[index] == "(" else text
+    return text
+
+
 def _notification(alert: Mapping[str, Any], sent_s: float) -> Notification:
     labels, annotations = alert["labels"], alert["annotations"]
     start_s = datetime.fromisoformat(alert["startsAt"]).timestamp()
     cause = labels.get("cause", labels.get("service", ""))
-    report = Report(labels["id"], start_s, start_s, cause, annotations["summary"])
+    reasons = tuple(map(claim_of, annotations.get("reasons", "").splitlines()))
+    report = Report(
+        labels["id"], start_s, start_s, cause, annotations["summary"], reasons=reasons
+    )
     event = annotations["event"] if labels[NAME_LABEL] == INCIDENT else None
     return Notification(event, sent_s, report)

@@ -13,6 +13,7 @@ from benchmarks.accuracy.matching import (
 )
 from benchmarks.accuracy.recordings import BenignEvent, Fault, Recording
 from benchmarks.accuracy.tables import Mode, Result, detail_lines, score_table
+from benchmarks.accuracy.virtual_stack import claim_of
 
 LOCK = Fault(
     description="A lock.",
@@ -102,6 +103,56 @@ def test_count_may_differ_by_five_percent_or_one_request(seen, counted, cell):
     assert row[header.index("count")] == cell
 
 
+@pytest.mark.parametrize(
+    ("fault", "expected", "cell"),
+    [
+        (LOCK, ["table bill", "high CPU"], "1"),
+        (replace(LOCK, true_reasons=(re.compile("bill"),)), ["high CPU"], "1"),
+        (replace(LOCK, true_reasons=(re.compile("bill"), re.compile("CPU"))), [], "0"),
+        (replace(LOCK, reason=None), [], "-"),
+    ],
+)
+def test_reason_is_false_unless_a_label_allows_it(fault, expected, cell):
+    found = replace(report(), reasons=("a lock", "table bill", "high CPU"))
+    result = Result("shop", Mode.IMPORTED, score_reports(recording(fault), [found]))
+
+    lines = [line.partition("false reason: ")[2] for line in detail_lines(result)]
+    header, row, _ = map(str.split, score_table([result]).splitlines())
+
+    assert list(filter(None, lines)) == expected
+    assert row[header.index("count") + 1] == cell
+
+
+def test_false_reasons_include_updates_but_not_other_incidents():
+    def stating(notification, *reasons):
+        return replace(
+            notification, report=replace(notification.report, reasons=reasons)
+        )
+
+    notifications = [
+        stating(sent(1000), "a lock"),
+        stating(sent(1000, "revised"), "high CPU"),
+        stating(sent(1000, "worsened"), "high CPU"),
+        stating(sent(1090, cause="web"), "a flag"),
+    ]
+
+    [match] = score_notifications(recording(LOCK), notifications).matches
+
+    assert match.false_reasons == ["high CPU"]
+
+
+@pytest.mark.parametrize(
+    ("line", "claim"),
+    [
+        ("The flag is on (9 slow requests)", "The flag is on"),
+        ("f(x) failed (2 others have g(y)).", "f(x) failed"),
+        ("f(x) failed with a long…", "f(x) failed with a long…"),
+    ],
+)
+def test_evidence_of_a_notified_reason_is_not_matched(line, claim):
+    assert claim_of(line) == claim
+
+
 def test_fault_takes_the_longest_report_with_its_cause():
     wrong, short, long = report(cause="web"), report(end_s=1010), report(end_s=1050)
 
@@ -161,10 +212,10 @@ def test_score_table_has_a_total_for_each_mode():
     ]
 
     assert [" ".join(line.split()) for line in score_table(results).splitlines()] == [
-        "recording mode faults time place reason count extra notifications/fault false other delay",
-        "a imported 1 1 0 0/1 - 0 - - - -",
-        "a live 1 1 1 1/1 - 0 2.00 0 0 30 s",
-        "b live 1 0 0 - - 1 - 1 0 -",
-        "total imported 1 1 0 0/1 - 0 - - - -",
-        "total live 2 1 1 1/1 - 1 2.00 1 0 30 s",
+        "recording mode faults time place reason count false reasons extra notifications/fault false other delay",
+        "a imported 1 1 0 0/1 - 0 0 - - - -",
+        "a live 1 1 1 1/1 - 0 0 2.00 0 0 30 s",
+        "b live 1 0 0 - - - 1 - 1 0 -",
+        "total imported 1 1 0 0/1 - 0 0 - - - -",
+        "total live 2 1 1 1/1 - 0 1 2.00 1 0 30 s",
     ]

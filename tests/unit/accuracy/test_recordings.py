@@ -88,6 +88,8 @@ def test_exports_are_read_in_order_of_arrival(read, changes, expected):
         ({"incidents": [FAULT | {"end": 20_000}]}, "the spans range from 5 to 5"),
         ({"incidents": [FAULT | {"failed": -1}]}, "expected a non-negative integer"),
         ({"incidents": [FAULT | {"cause": "("}]}, "expected a regular expression"),
+        ({"incidents": [FAULT | {"true_reasons": "GC"}]}, "expected a list"),
+        ({"incidents": [FAULT | {"true_reasons": ["", "("]}]}, "'true_reasons[1]' is"),
     ],
 )
 def test_invalid_recording_is_rejected_with_its_cause(read, changes, message):
