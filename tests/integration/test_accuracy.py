@@ -31,7 +31,7 @@ def _total(output):
 @pytest.mark.timeout(600)
 def test_imported_recording_has_the_expected_scores(imported):
     assert VERDICT.findall(imported) == ["right", "no reason", *["right"] * 8], imported
-    assert _total(imported) == "10 10 10 9/10 10/10 2 - - - -", imported
+    assert _total(imported) == "10 10 10 9/10 10/10 0 2 - - - -", imported
 
 
 @pytest.mark.slow
@@ -40,11 +40,11 @@ def test_live_replay_has_the_expected_scores():
     live = _score("--mode", "live")
 
     assert VERDICT.findall(live) == ["right", "no reason", *["right"] * 8], live
-    assert _total(live) == "10 10 10 9/10 10/10 4 1.30 1 0 66 s", live
+    assert re.fullmatch(r"10 10 10 9/10 10/10 \d+ 4 1\.30 1 0 66 s", _total(live)), live
 
 
 def test_baseline_has_the_expected_scores():
-    assert _total(_score("--mode", "baseline")) == "10 10 - - - 1 - - - -"
+    assert _total(_score("--mode", "baseline")) == "10 10 - - - - 1 - - - -"
 
 
 @pytest.mark.timeout(600)

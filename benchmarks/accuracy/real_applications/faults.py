@@ -31,6 +31,8 @@ class Label:
     cause: str | None = None
     """A pattern for the name of the faulty resource; None for a harmless event."""
     reason: str | None = None
+    true_reasons: tuple[str, ...] = ()
+    """Patterns for what is also true, but does not suffice as the reason."""
 
 
 def fault(function):
@@ -208,7 +210,7 @@ def _bad_release(deployment: Deployment, edit: Edit) -> Iterator[Label]:
     version = deployment.version.replace(".", r"\.")
     # An explanation must name both the release and its defect.
     reason = f"^(?=.*{version})(?=.*({edit.reason}))"
-    yield Label(description, _web_service(deployment), reason)
+    yield Label(description, _web_service(deployment), reason, (version, edit.reason))
     deployment.release()
 
 

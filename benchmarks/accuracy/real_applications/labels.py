@@ -120,6 +120,7 @@ def _incident(event: Event, evidence: set[Result], affected: list[Result]) -> di
         "kind": event.kind,
         "cause": event.label.cause,
         "reason": f"(?is){event.label.reason}",
+        "true_reasons": [f"(?is){each}" for each in event.label.true_reasons],
     }
 
 
