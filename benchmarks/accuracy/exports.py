@@ -5,10 +5,11 @@ import lzma
 import re
 import zlib
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from benchmarks.accuracy.recordings import Recording, RecordingError
+from benchmarks.accuracy.sampling import sampled_body
 from zerostate.errors import ZeroStateError
 from zerostate.stack.otlp import decode_json
 from zerostate.stack.otlp.json_codec.log_json import logs_from_json
@@ -57,9 +58,22 @@ def read_telemetry(recording: Recording) -> Telemetry:
                 f"incidents[{index}] ends at {fault.end_s:.0f}, but the spans range from"
                 f" {first_s} to {last_s}; expected a Unix time in seconds"
             )
+    if recording.needs_sampling:
+        exports = _sampled(exports, recording.sample_ratio)
     exports.sort(key=lambda export: export.arrival_s)
     end_s = max([last_s, *(fault.end_s for fault in recording.faults)])
     return Telemetry(exports, first_s, last_s, end_s)
+
+
+def _sampled(exports: list[Export], ratio: float) -> list[Export]:
+    kept = [
+        replace(export, body=body)
+        for export in exports
+        if (body := sampled_body(export.signal, export.body, ratio))
+    ]
+    if not any(export.signal == "traces" for export in kept):
+        raise RecordingError(f"sampling at {ratio:g} leaves no spans")
+    return kept
 
 
 def _read_file(

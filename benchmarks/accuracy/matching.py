@@ -1,5 +1,6 @@
 """The rules that match reports and notifications with the labels of a recording."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -13,6 +14,8 @@ SUMMARY_CHARACTERS = 400
 """The reason must be in the part of a summary that a reader sees first."""
 COUNT_TOLERANCE_RATIO = 0.05
 """A count of failures may differ from the client's by this share, or by one request."""
+COUNT_DEVIATIONS = 2
+"""An estimate from sampled traces may differ by this many standard deviations."""
 
 
 @dataclass(frozen=True)
@@ -27,6 +30,8 @@ class Report:
     """The count of its incident at the end of the recording, if that still exists."""
     reasons: tuple[str, ...] = ()
     """The claims of its reasons, without their evidence."""
+    is_estimated: bool = False
+    """Whether its count is marked as an estimate."""
 
 
 @dataclass(frozen=True)
@@ -46,6 +51,7 @@ class Match:
     fault: Fault
     report: Report | None
     notifications: list[Notification] = field(default_factory=list)
+    sample_ratio: float = 1
 
     @property
     def has_place(self) -> bool:
@@ -84,7 +90,18 @@ class Match:
         actual = self.report.failed_requests if self.report else None
         if expected is None or actual is None:
             return False
-        return abs(actual - expected) <= max(1, COUNT_TOLERANCE_RATIO * expected)
+        # The number of kept failures is binomial, and the estimate divides it by the ratio.
+        deviation = math.sqrt(expected * (1 - self.sample_ratio) / self.sample_ratio)
+        tolerance = max(
+            1, COUNT_TOLERANCE_RATIO * expected, COUNT_DEVIATIONS * deviation
+        )
+        return abs(actual - expected) <= tolerance and not self.lacks_mark
+
+    @property
+    def lacks_mark(self) -> bool:
+        """Whether a count from sampled traces is presented as exact."""
+        is_exact = self.report is not None and not self.report.is_estimated
+        return is_exact and self.sample_ratio < 1
 
     @property
     def is_count_comparable(self) -> bool:
@@ -116,7 +133,7 @@ def score_reports(recording: Recording, reports: Sequence[Report]) -> Score:
         report = _best_report(remaining, fault)
         if report is not None:
             remaining.remove(report)
-        matches.append(Match(fault, report))
+        matches.append(Match(fault, report, sample_ratio=recording.sample_ratio))
     extra = [report for report in remaining if not _is_excused(report, recording)]
     return Score(matches, extra)
 

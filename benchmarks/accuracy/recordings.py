@@ -7,7 +7,7 @@ import json
 import math
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -56,6 +56,21 @@ class Recording:
     files: list[Path]
     arrivals_s: dict[Path, list[float]]
     """The arrival time of each line, for the files whose arrivals were recorded."""
+    sample_ratio: float = 1
+    """The share of the traces that the stack receives."""
+    needs_sampling: bool = False
+    """Whether the files still have all traces, although `sample_ratio` is below 1."""
+
+
+def with_sampling(recording: Recording, ratio: float) -> Recording:
+    """Return the recording as if its services had kept only a share of the traces."""
+    if ratio == 1:
+        return recording
+    # Two samplers may or may not use the same bits, so their joint ratio is unknown.
+    if recording.sample_ratio < 1:
+        raise RecordingError(f"{recording.name} is already sampled; omit --sample")
+    name = f"{recording.name}@{ratio:g}"
+    return replace(recording, name=name, sample_ratio=ratio, needs_sampling=True)
 
 
 def find_recordings(path: Path) -> list[Recording]:
@@ -78,6 +93,9 @@ def read_recording(path: Path) -> Recording:
             benign=_events(labels, "benign", _benign_event),
             files=_files(labels, directory),
             arrivals_s=_arrivals_s(labels, directory),
+            sample_ratio=_ratio(labels, "sample_ratio")
+            if "sample_ratio" in labels
+            else 1,
         )
     except RecordingError as error:
         raise RecordingError(f"{path}: {error}") from error
@@ -177,6 +195,12 @@ def _time_s(label: _JsonObject, key: str) -> float:
     if not _is_number(label.get(key)):
         raise _invalid(label, key, "a Unix time in seconds")
     return float(label[key])
+
+
+def _ratio(owner: _JsonObject, key: str) -> float:
+    if not _is_number(owner[key]) or not 0 < owner[key] <= 1:
+        raise _invalid(owner, key, "more than 0 and at most 1")
+    return float(owner[key])
 
 
 def _count(label: _JsonObject, key: str) -> int:

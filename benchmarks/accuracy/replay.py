@@ -39,6 +39,7 @@ async def imported_reports(telemetry: Telemetry) -> list[Report]:
             summary=incident["summary"],
             failed_requests=incident["failedRequests"],
             reasons=_claims(incident),
+            is_estimated=incident["estimated"],
         )
         for incident in listing["incidents"]
     ]
@@ -70,6 +71,7 @@ async def _with_final_state(stack: VirtualStack, sent: Notification) -> Notifica
         sent.report,
         failed_requests=incident["failedRequests"],
         reasons=(*sent.report.reasons, *_claims(incident)),
+        is_estimated=incident["estimated"],
     )
     return replace(sent, report=report)
 

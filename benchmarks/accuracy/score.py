@@ -20,7 +20,12 @@ from benchmarks.accuracy.ablation import Case, Figures, ablate
 from benchmarks.accuracy.baseline import baseline_reports
 from benchmarks.accuracy.exports import Telemetry, read_telemetry
 from benchmarks.accuracy.matching import Score, score_notifications, score_reports
-from benchmarks.accuracy.recordings import Recording, RecordingError, find_recordings
+from benchmarks.accuracy.recordings import (
+    Recording,
+    RecordingError,
+    find_recordings,
+    with_sampling,
+)
 from benchmarks.accuracy.replay import imported_reports, live_notifications
 from benchmarks.accuracy.rule_counts import collect_decisions
 from benchmarks.accuracy.scenario_tests import with_scenarios
@@ -65,8 +70,13 @@ async def _score(recording: Recording, telemetry: Telemetry, mode: Mode) -> Scor
     return score_reports(recording, await imported_reports(telemetry))
 
 
+def _recordings(options: argparse.Namespace) -> list[Recording]:
+    found = (each for path in options.paths for each in find_recordings(path))
+    return [with_sampling(each, options.sample) for each in found]
+
+
 def _score_all(options: argparse.Namespace) -> list[Result]:
-    recordings = [each for path in options.paths for each in find_recordings(path)]
+    recordings = _recordings(options)
     # The largest start first, so that the processes finish at about the same time.
     recordings.sort(key=_size_bytes, reverse=True)
     # A new process for each recording keeps its score independent of the others.
@@ -93,8 +103,7 @@ def _ablate(options: argparse.Namespace) -> None:
     """Print the verdict on each rule, and exit with an error if any is not needed."""
     recordings = [
         Case(f"recording {recording.name}, {mode}", partial(_figures, recording, mode))
-        for path in options.paths
-        for recording in find_recordings(path)
+        for recording in _recordings(options)
         for mode in ([options.mode] if options.mode else Mode)
         if mode is not Mode.BASELINE
     ]
@@ -134,6 +143,13 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
         metavar="RULE",
         help="disable each rule in turn, and find what gets worse (default: all rules)",
     )
+    parser.add_argument(
+        "--sample",
+        type=float,
+        default=1,
+        metavar="RATIO",
+        help="keep this share of the traces, as head sampling does (default: all)",
+    )
     parser.add_argument("--mode", type=Mode, choices=list(Mode), help="default: all")
     parser.add_argument(
         "--jobs",
@@ -144,6 +160,10 @@ def _parse_options(arguments: Sequence[str] | None) -> argparse.Namespace:
     options = parser.parse_args(arguments)
     if options.jobs < 1:
         parser.error(f"--jobs is {options.jobs}; expected at least 1")
+    if not 0 < options.sample <= 1:
+        parser.error(
+            f"--sample is {options.sample}; expected more than 0 and at most 1"
+        )
     return options
 
 

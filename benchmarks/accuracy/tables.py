@@ -72,9 +72,10 @@ def detail_lines(result: Result) -> Iterator[str]:
             yield _report_line("", match.report)
             if match.is_count_comparable and result.mode is not Mode.BASELINE:
                 title = "  count" if match.has_count else "  bad count"
+                remark = ", not marked as estimated" if match.lacks_mark else ""
                 yield (
                     f"  {title:<12} the client saw {fault.failed_requests} failures,"
-                    f" and the incident has {match.report.failed_requests}"
+                    f" and the incident has {match.report.failed_requests}{remark}"
                 )
         for reason in match.false_reasons:
             yield f"    false reason: {reason}"

@@ -104,6 +104,26 @@ def test_count_may_differ_by_five_percent_or_one_request(seen, counted, cell):
 
 
 @pytest.mark.parametrize(
+    ("counted", "is_estimated", "is_right"),
+    [
+        (24, True, True),
+        (72, True, True),
+        (23, True, False),
+        (73, True, False),
+        (48, False, False),
+    ],
+)
+def test_sampled_count_is_marked_and_within_two_deviations(
+    counted, is_estimated, is_right
+):
+    # The standard deviation is 12.
+    sampled = replace(recording(replace(LOCK, failed_requests=48)), sample_ratio=0.25)
+    found = replace(report(), failed_requests=counted, is_estimated=is_estimated)
+
+    assert score_reports(sampled, [found]).matches[0].has_count == is_right
+
+
+@pytest.mark.parametrize(
     ("fault", "expected", "cell"),
     [
         (LOCK, ["table bill", "high CPU"], "1"),

@@ -81,6 +81,7 @@ def test_exports_are_read_in_order_of_arrival(read, changes, expected):
         ({"arrivals": "lost.json"}, "cannot read"),
         ({"arrivals": "one.json"}, "2 lines, but 1 arrival times"),
         ({"arrivals": "words.json"}, "must be a list of numbers"),
+        ({"sample_ratio": 25}, "expected more than 0 and at most 1"),
         ({"benign": [1]}, "benign[0] is 1; expected an object"),
         ({"incidents": [FAULT, {}]}, "incidents[1]: 'start' is missing"),
         ({"incidents": [FAULT | {"end": "noon"}]}, "'noon'; expected a Unix time"),
