@@ -8,17 +8,24 @@ import threading
 import time
 from contextlib import suppress
 from pathlib import Path
+from typing import ClassVar
 
 from install import ShopError, run
 from services import HOST, START_TIMEOUT_S, VERSIONS, Shop, free_ports, service_of
 
-REPLICAS = {"payments": 1, "orders": 2, "mailer": 1, "storefront": 1}
 CALLEES = {"storefront": "orders", "orders": "payments"}
 POOL_SIZE = 4
+METRIC_INTERVAL_MS = 10_000
+"""The default of 60 s would leave one point per fault."""
 
 
 class Cluster(Shop):
     """A `Shop` whose traffic goes to the instances in `active`."""
+
+    replicas: ClassVar = {"payments": 1, "orders": 2, "mailer": 1, "storefront": 1}
+    broker = "redis"
+    """The process that has the queue."""
+    exports_metrics = False
 
     def __init__(
         self, build_dir: Path, data_dir: Path, endpoint: str, log_dir: Path
@@ -27,6 +34,15 @@ class Cluster(Shop):
         self.active = {name: [name] for name in ("postgres", "redis", "bank")}
         self.versions = dict(VERSIONS)
         self._numbers = itertools.count(1)
+
+    def sample(self, ratio: float) -> None:
+        """Make the services that start from now on keep this share of the traces."""
+        self._environment |= {
+            "OTEL_TRACES_SAMPLER": "parentbased_traceidratio",
+            "OTEL_TRACES_SAMPLER_ARG": str(ratio),
+        }
+        # Only the metrics then count every request.
+        self.exports_metrics = True
 
     def start(self) -> None:
         self._create_database()
@@ -38,7 +54,8 @@ class Cluster(Shop):
 
     def add_instances(self, service: str, version: str) -> list[str]:
         """Start a full set of instances, which receive no requests until `route`."""
-        names = [f"{service}-{next(self._numbers)}" for _ in range(REPLICAS[service])]
+        count = self.replicas[service]
+        names = [f"{service}-{next(self._numbers)}" for _ in range(count)]
         self.ports |= free_ports(names)
         self.configure(names, pool_size=POOL_SIZE)
         if callee := CALLEES.get(service):
@@ -101,15 +118,19 @@ class Cluster(Shop):
         else:
             self.wait_for(name)
 
-    def redis(self, *command: str) -> str:
-        address = ("-h", HOST, "-p", str(self.ports["redis"]))
+    def redis(self, *command: str, name: str = "redis") -> str:
+        address = ("-h", HOST, "-p", str(self.ports[name]))
         return run("redis-cli", *address, *command, cwd=self._data_dir).strip()
+
+    def queue_length(self) -> int:
+        return int(self.redis("LLEN", "celery", name=self.broker))
 
     def _environment_of(self, name: str, version: str) -> dict[str, str]:
         environment = super()._environment_of(name, version)
         environment["OTEL_RESOURCE_ATTRIBUTES"] += f",service.instance.id={name}"
         return environment | {
-            "OTEL_METRICS_EXPORTER": "none",
+            "OTEL_METRICS_EXPORTER": "otlp" if self.exports_metrics else "none",
+            "OTEL_METRIC_EXPORT_INTERVAL": str(METRIC_INTERVAL_MS),
             "SETTINGS_DIR": str(self._settings_dir(name)),
         }
 

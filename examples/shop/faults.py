@@ -14,9 +14,9 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from cluster import POOL_SIZE, Cluster
-from scenario import FLUSH_S
+from scenario import FLUSH_S, Outcome
 from services import HOST
-from traffic import RATES_PER_S, Traffic
+from traffic import RATES_PER_S, Traffic, count_failures
 
 FAULTS = {
     "table_lock": ("products", "orders", "order_items"),
@@ -91,12 +91,17 @@ class Injector:
     def inject(self, event: Event) -> None:
         getattr(self, event.kind)(event)
 
+    def count_losses(self, outcomes: list[Outcome]) -> None:
+        """Add the number of failures to the label of each fault, after the last one."""
+        for label in self.labels["incidents"]:
+            label["failed"] = count_failures(outcomes, label["start"], label["end"])
+
     def table_lock(self, event: Event) -> None:
         hold_s = scale(event, 2, 8)
         lock = f"BEGIN; LOCK TABLE {event.target}; SELECT pg_sleep({hold_s}); COMMIT"
         text = f"A migration repeatedly locks {event.target} for {hold_s} s."
         with self._label(event, text, "postgres"):
-            _repeat(event, lambda: self._cluster.psql("-c", lock), pause_s=1)
+            repeat(event, lambda: self._cluster.psql("-c", lock), pause_s=1)
 
     def contended_lock(self, event: Event) -> None:
         # Either service's lock is then 45 to 90 % utilised.
@@ -116,7 +121,7 @@ class Injector:
             f"Exports hold all pooled connections of orders for {hold_s} s at a time."
         )
         with self._label(event, text, "orders"):
-            _repeat(event, export)
+            repeat(event, export)
 
     def blocked_event_loop(self, event: Event) -> None:
         block_ms = scale(event, 150, 400)
@@ -132,7 +137,7 @@ class Injector:
             pause = ("CLIENT", "PAUSE", str(2 * delay_ms))
             text = f"Redis repeatedly stalls for {2 * delay_ms} ms."
             with self._label(event, text, "redis"):
-                _repeat(event, lambda: cluster.redis(*pause), delay_ms / 500 + 0.1)
+                repeat(event, lambda: cluster.redis(*pause), delay_ms / 500 + 0.1)
         else:
             trigger = (
                 "CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS "
@@ -154,7 +159,7 @@ class Injector:
     def killed_process(self, event: Event) -> None:
         name = self._cluster.active[event.target][-1]
         with self._label(event, f"{name} is killed.", event.target):
-            self._kill(name, event.duration_s)
+            self._kill([name], event.duration_s)
 
     dead_dependency = killed_process
 
@@ -162,7 +167,7 @@ class Injector:
         name, pause_s = self._cluster.active[event.target][-1], scale(event, 12, 35)
         text = f"{name} is paused for {pause_s} s."
         with self._label(event, text, event.target) as label:
-            self._pause(name, pause_s)
+            self._pause([name], pause_s)
             label["resumed"] = time.time()
 
     def slow_instance(self, event: Event) -> None:
@@ -170,7 +175,7 @@ class Injector:
         name, pause_ms = self._cluster.active["orders"][0], scale(event, 300, 1200)
         text = f"{name} is throttled: it runs for 50 ms, then waits for {pause_ms} ms."
         with self._label(event, text, "orders"):
-            _repeat(event, lambda: self._pause(name, pause_ms / 1000), pause_s=0.05)
+            repeat(event, lambda: self._pause([name], pause_ms / 1000), pause_s=0.05)
 
     def bad_deployment(self, event: Event) -> None:
         cluster, service = self._cluster, event.target
@@ -203,8 +208,7 @@ class Injector:
         if event.target == "burst":
             count = round(scale(event, 20, 45) / MAILER_TASK_S)
             with self._label(event, f"{count} tasks are enqueued at once.", "mailer"):
-                path = f"/receipts?count={count}"
-                self._traffic.send(cluster.active["orders"][0], "POST", path).result()
+                self._post(f"/receipts?count={count}")
                 self._drain_queue()
         else:
             delay_ms = scale(event, 1000, 3000)
@@ -215,10 +219,9 @@ class Injector:
                 self._drain_queue()
 
     def stopped_consumer(self, event: Event) -> None:
-        [name] = self._cluster.active["mailer"]
-        with self._label(event, f"The only worker is {event.target}.", "mailer"):
+        with self._label(event, f"Every worker is {event.target}.", "mailer"):
             stop = self._kill if event.target == "killed" else self._pause
-            stop(name, event.duration_s)
+            stop(self._cluster.active["mailer"], event.duration_s)
             self._drain_queue()
 
     def overload(self, event: Event) -> None:
@@ -275,17 +278,24 @@ class Injector:
             time.sleep(event.duration_s)
             self._cluster.configure(names, **dict.fromkeys(settings, 0))
 
-    def _kill(self, name: str, duration_s: float) -> None:
-        self._cluster.kill(name)
-        time.sleep(duration_s)
-        self._cluster.revive(name)
+    def _post(self, path: str) -> None:
+        self._traffic.send(self._cluster.active["orders"][0], "POST", path).result()
 
-    def _pause(self, name: str, duration_s: float) -> None:
-        self._cluster.send_signal(name, signal.SIGSTOP)
+    def _kill(self, names: list[str], duration_s: float) -> None:
+        for name in names:
+            self._cluster.kill(name)
+        time.sleep(duration_s)
+        for name in names:
+            self._cluster.revive(name)
+
+    def _pause(self, names: list[str], duration_s: float) -> None:
+        for name in names:
+            self._cluster.send_signal(name, signal.SIGSTOP)
         try:
             time.sleep(duration_s)
         finally:
-            self._cluster.send_signal(name, signal.SIGCONT)
+            for name in names:
+                self._cluster.send_signal(name, signal.SIGCONT)
 
     def _replace(self, event: Event, text: str) -> None:
         cluster, service = self._cluster, event.target
@@ -302,7 +312,7 @@ class Injector:
             self._cluster.shut_down(name)
 
     def _drain_queue(self) -> None:
-        while self._cluster.redis("LLEN", "celery") != "0":
+        while self._cluster.queue_length():
             time.sleep(0.5)
 
     def _next_version(self, service: str) -> str:
@@ -317,7 +327,7 @@ def scale(event: Event, weakest: int, strongest: int) -> int:
     return round(weakest * math.pow(strongest / weakest, event.strength))
 
 
-def _repeat(event: Event, action: Callable[[], object], pause_s: float = 0) -> None:
+def repeat(event: Event, action: Callable[[], object], pause_s: float = 0) -> None:
     deadline = time.monotonic() + event.duration_s
     while time.monotonic() < deadline:
         action()

@@ -14,15 +14,22 @@ from capture import capture, convert
 from cluster import Cluster
 from faults import QUIET_S, Event, Injector, plan
 from install import SOURCE_DIR, ShopError, check_prerequisites, install
+from queue_cluster import QueueCluster
+from queue_faults import QUEUE_FAULTS, QueueInjector, plan_queue_faults
 from reason_cluster import ReasonCluster, find_zerostate
 from reason_faults import REASON_FAULTS, ReasonInjector, plan_reasons
 from scenario import FLUSH_S, Outcome
-from traffic import Traffic, count_failures
+from traffic import Traffic
 
 WARM_UP_S = 90
 DEFAULT_FAULT_COUNT = 10
 TRACES_FILE = "shop.jsonl.gz"
 METRICS_FILE = "metrics.jsonl.gz"
+INJECTORS = {
+    Cluster: Injector,
+    ReasonCluster: ReasonInjector,
+    QueueCluster: QueueInjector,
+}
 
 
 def play(
@@ -30,8 +37,7 @@ def play(
 ) -> tuple[dict, list[Outcome]]:
     cluster.start()
     traffic = Traffic(cluster, seed)
-    injector_type = ReasonInjector if isinstance(cluster, ReasonCluster) else Injector
-    injector = injector_type(cluster, traffic)
+    injector = INJECTORS[type(cluster)](cluster, traffic)
     try:
         time.sleep(WARM_UP_S)
         for event in events:
@@ -42,8 +48,7 @@ def play(
     finally:
         outcomes = traffic.stop()
     time.sleep(FLUSH_S)
-    for label in injector.labels["incidents"]:
-        label["failed"] = count_failures(outcomes, label["start"], label["end"])
+    injector.count_losses(outcomes)
     injector.labels["benign"] += [
         {
             "kind": "stall",
@@ -75,6 +80,8 @@ def record(
     seed: int,
     events: list[Event],
     cluster_type: type[Cluster] = Cluster,
+    *,
+    sample_ratio: float = 1,
 ) -> None:
     output_dir.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix="zerostate-shop-") as directory:
@@ -86,29 +93,44 @@ def record(
                 cluster_type(build_dir, data_dir, endpoint, output_dir / "logs")
             ) as shop,
         ):
+            if sample_ratio < 1:
+                shop.sample(sample_ratio)
             labels, outcomes = play(shop, seed, events)
         convert(build_dir, capture_dir, output_dir)
         files = write_arrivals(capture_dir, output_dir)
     with (output_dir / "requests.csv").open("w", newline="") as file:
         csv.writer(file, lineterminator="\n").writerows([Outcome._fields, *outcomes])
-    labels = {"seed": seed, **files, **labels}
+    labels = {"seed": seed, "sample_ratio": sample_ratio, **files, **labels}
     (output_dir / "labels.json").write_text(json.dumps(labels, indent=1))
     print(f"Wrote {output_dir}")
 
 
-def main() -> None:
+def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("output_dir", type=Path, help="directory for the recording")
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument(
         "--faults",
         type=int,
-        help=f"default: {DEFAULT_FAULT_COUNT}, or {len(REASON_FAULTS)} with --reasons",
+        help=f"default: {DEFAULT_FAULT_COUNT}, or each fault of --reasons or --queue once",
     )
-    parser.add_argument(
+    kinds = parser.add_mutually_exclusive_group()
+    kinds.add_argument(
         "--reasons",
         action="store_true",
         help="inject the faults that have a reason, and record metrics too",
+    )
+    kinds.add_argument(
+        "--queue",
+        action="store_true",
+        help="inject the faults of the workers and the broker, and record metrics too",
+    )
+    parser.add_argument(
+        "--sample",
+        type=float,
+        default=1,
+        metavar="RATIO",
+        help="the share of traces that the services keep (default: all)",
     )
     parser.add_argument(
         "--build-dir",
@@ -117,22 +139,51 @@ def main() -> None:
         help="directory for dependencies (default: %(default)s)",
     )
     arguments = parser.parse_args()
-    build_dir, seed = arguments.build_dir.resolve(), arguments.seed
-    fault_count = arguments.faults
-    if fault_count is None:
-        fault_count = len(REASON_FAULTS) if arguments.reasons else DEFAULT_FAULT_COUNT
+    if not 0 < arguments.sample <= 1:
+        parser.error(
+            f"--sample is {arguments.sample}; expected more than 0 and at most 1"
+        )
+    return arguments
+
+
+def choose_experiment(
+    arguments: argparse.Namespace,
+) -> tuple[list[Event], type[Cluster]]:
+    if arguments.reasons:
+        find_zerostate()
+        planner, count, cluster_type = plan_reasons, len(REASON_FAULTS), ReasonCluster
+    elif arguments.queue:
+        planner, count, cluster_type = (
+            plan_queue_faults,
+            len(QUEUE_FAULTS),
+            QueueCluster,
+        )
+    else:
+        planner, count, cluster_type = plan, DEFAULT_FAULT_COUNT, Cluster
+    if arguments.faults is not None:
+        count = arguments.faults
+    return planner(arguments.seed, count), cluster_type
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    build_dir = arguments.build_dir.resolve()
+    output_dir = arguments.output_dir.resolve()
     # Stop the child processes on these signals too.
     for signal_number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(signal_number, signal.default_int_handler)
     try:
         check_prerequisites()
-        if arguments.reasons:
-            find_zerostate()
-            events, cluster_type = plan_reasons(seed, fault_count), ReasonCluster
-        else:
-            events, cluster_type = plan(seed, fault_count), Cluster
+        events, cluster_type = choose_experiment(arguments)
         install(build_dir)
-        record(build_dir, arguments.output_dir.resolve(), seed, events, cluster_type)
+        record(
+            build_dir,
+            output_dir,
+            arguments.seed,
+            events,
+            cluster_type,
+            sample_ratio=arguments.sample,
+        )
     except ShopError as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:

@@ -9,9 +9,6 @@ from install import SOURCE_DIR, ShopError
 from repository import Repository
 from services import service_of
 
-METRIC_INTERVAL_MS = 10_000
-"""The default of 60 s would leave one point per fault."""
-
 ORDERS_SETTINGS = {
     "personalization": 1,
     "pool_timeout_ms": 5000,
@@ -33,6 +30,8 @@ def find_zerostate() -> str:
 
 class ReasonCluster(Cluster):
     """A `Cluster` that exports metrics, and runs orders from Git under `zerostate run`."""
+
+    exports_metrics = True
 
     def __init__(
         self, build_dir: Path, data_dir: Path, endpoint: str, log_dir: Path
@@ -57,10 +56,7 @@ class ReasonCluster(Cluster):
         return super()._working_dir(name, version)
 
     def _environment_of(self, name: str, version: str) -> dict[str, str]:
-        environment = super()._environment_of(name, version) | {
-            "OTEL_METRICS_EXPORTER": "otlp",
-            "OTEL_METRIC_EXPORT_INTERVAL": str(METRIC_INTERVAL_MS),
-        }
+        environment = super()._environment_of(name, version)
         if service_of(name) != "orders":
             return environment
         # Without a version, `zerostate run` uses the revision.

@@ -66,6 +66,7 @@ class Shop:
             "OTEL_EXPORTER_OTLP_ENDPOINT": endpoint,
             "POSTGRES_DSN": self._dsn,
             "REDIS_URL": f"redis://{HOST}:{self.ports['redis']}/0",
+            "BROKER_URL": f"redis://{HOST}:{self.ports['redis']}/0",
             "ORDERS_URL": f"http://{HOST}:{self.ports['orders']}",
             "PAYMENTS_URL": f"http://{HOST}:{self.ports['payments']}",
             "BANK_URL": f"http://{HOST}:{self.ports['bank']}",
@@ -92,7 +93,7 @@ class Shop:
                 address = ["-h", HOST, "-p", port]
                 command = ["postgres", "-D", "postgres", "-F", "-k", "", *address]
                 options = _postgres_owner()
-            case "redis":
+            case "redis" | "broker":
                 command = ["redis-server", "--bind", HOST, "--port", port, "--save", ""]
             case "bank":
                 command = [self._venv("python"), SOURCE_DIR / "bank/bank.py"]

@@ -15,7 +15,7 @@ import requests
 from catalog import related_products
 from fastapi import Depends, FastAPI, Header, HTTPException, Request
 from flags import is_enabled
-from mailer import send_receipt
+from mailer import build_statement, send_receipt
 from psycopg2.extensions import connection as Connection  # noqa: N812 - a class
 from psycopg2.extensions import cursor as Cursor  # noqa: N812 - a class
 from psycopg2.pool import PoolError, ThreadedConnectionPool
@@ -217,4 +217,17 @@ def refund(customer: Customer) -> dict:
     query("SELECT id FROM orders WHERE customer = %s LIMIT 1", customer)
     log.info("refund started")
     call_payments("/refund", customer)
+    return {}
+
+
+@app.post("/receipts/{order_id}")
+def resend_receipt(order_id: int) -> dict:
+    send_receipt.delay(order_id)
+    return {}
+
+
+@app.post("/statements")
+def request_statements(count: int, duration_s: float) -> dict:
+    for _ in range(count):
+        build_statement.delay(duration_s)
     return {}

@@ -7,6 +7,7 @@ import os
 import re
 import runpy
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -116,6 +117,112 @@ def test_count_failures_includes_gift_cards_only_if_checkouts_fail(
     ]
 
     assert traffic.count_failures(outcomes, 100, 200) == expected
+
+
+def test_plan_queue_faults_has_each_fault_once(load):
+    queue_faults = load("queue_faults")
+
+    kinds = [event.kind for event in queue_faults.plan_queue_faults(7, 6)]
+
+    assert sorted(kinds[1::2]) == sorted(queue_faults.QUEUE_FAULTS)
+    assert all(hasattr(queue_faults.QueueInjector, kind) for kind in kinds)
+
+
+@pytest.fixture
+def cluster(load, tmp_path):
+    """A cluster with two workers, none of whose processes has been started."""
+    directories = tmp_path, tmp_path, "http://stack.invalid", tmp_path
+    cluster = load("queue_cluster").QueueCluster(*directories)
+    cluster.active |= {"mailer": ["mailer-1", "mailer-2"], "orders": ["orders-3"]}
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("kind", "target", "stopped", "cause", "reason"),
+    [
+        (
+            "stopped_consumer",
+            "killed",
+            ["mailer-1", "mailer-2"],
+            "mailer",
+            "it consumed nothing",
+        ),
+        (
+            "stopped_consumer",
+            "paused",
+            ["mailer-1", "mailer-2"],
+            "mailer",
+            "it consumed nothing",
+        ),
+        ("frozen_worker", "mailer", ["mailer-1"], "mailer", "instance mailer-1"),
+        ("slow_job", "build_statement", [], "mailer", "run/build_statement"),
+        ("failing_job", "send_receipt", [], "mailer", "TemplateError"),
+        ("retried_message", "send_receipt", [], "mailer", "was retried"),
+        (
+            "dead_broker",
+            "broker",
+            ["broker"],
+            "The message broker",
+            "Connection refused",
+        ),
+    ],
+)
+def test_queue_fault_is_undone_and_labelled(
+    load, cluster, monkeypatch, *, kind, target, stopped, cause, reason
+):
+    monkeypatch.setattr("time.sleep", Mock())
+    for method in ("kill", "revive", "send_signal"):
+        setattr(cluster, method, Mock())
+    cluster.queue_length = Mock(return_value=0)
+    injector = load("queue_faults").QueueInjector(cluster, Mock())
+
+    injector.inject(load("faults").Event(kind, target, 0.5, duration_s=0, quiet_s=0))
+
+    calls = cluster.kill.mock_calls + cluster.revive.mock_calls
+    assert [e.args[0] for e in calls or cluster.send_signal.mock_calls] == stopped * 2
+    [label] = injector.labels["incidents"]
+    assert re.search(label["cause"], cause)
+    assert not re.search(label["cause"], f"redis://127.0.0.1:{cluster.ports['redis']}")
+    assert re.search(label["reason"], reason)
+    assert not re.search(label["reason"], "mailer-2 was slow: messages waited 30 s.")
+
+
+def test_label_adds_the_jobs_that_never_succeeded_to_the_failed_requests(
+    load, cluster, tmp_path
+):
+    (tmp_path / "ledger").write_text(
+        "90 earlier started\n"
+        "110 retried started\n120 retried started\n"
+        "130 delayed started\n250 delayed succeeded\n"
+        "140 failed started\n"
+        "210 later started\n"
+    )
+    injector = load("queue_faults").QueueInjector(cluster, Mock())
+    label = {"start": 100, "end": 200}
+    injector.labels["incidents"].append(label)
+
+    injector.count_losses([load("traffic").Outcome(150, "GET", "/", "acme", 502, 1)])
+
+    assert (label["lost_jobs"], label["failed"]) == (2, 3)
+
+
+def test_sampling_configures_the_sdks_and_enables_metrics(load, tmp_path, monkeypatch):
+    monkeypatch.setattr("subprocess.Popen", popen := Mock())
+    monkeypatch.setattr("os.nice", lambda _: 0)
+    cluster = load("cluster").Cluster(
+        tmp_path, tmp_path, "http://stack.invalid", tmp_path
+    )
+
+    cluster.launch("storefront-1")
+    cluster.sample(0.25)
+    cluster.launch("storefront-2")
+
+    complete, sampled = (call.kwargs["env"] for call in popen.call_args_list)
+    assert "OTEL_TRACES_SAMPLER" not in complete
+    assert complete["OTEL_METRICS_EXPORTER"] == "none"
+    assert sampled["OTEL_TRACES_SAMPLER"] == "parentbased_traceidratio"
+    assert sampled["OTEL_TRACES_SAMPLER_ARG"] == "0.25"
+    assert sampled["OTEL_METRICS_EXPORTER"] == "otlp"
 
 
 def _respond_with(monkeypatch, *results):
