@@ -31,6 +31,10 @@ class QueueCluster(Cluster):
         self.wait_for(self.broker)
         super().start()
 
+    def instance_id(self, name: str) -> str:
+        """Return the `service.instance.id` of the process that runs a worker's jobs."""
+        return (self._settings_dir(name) / "instance_id").read_text()
+
     def unfinished_jobs(self, start_s: float, end_s: float) -> int:
         return count_unfinished(self._ledger.read_text(), start_s, end_s)
 

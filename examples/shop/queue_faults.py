@@ -36,6 +36,8 @@ TRUE_REASONS = {
 """What a report may also state, although it does not suffice as the reason."""
 
 INVALID_ORDER_ID = 1_000_000
+ID_PREFIX_CHARS = 8
+"""A summary may shorten the id of an instance."""
 BURST_SIZE = 12
 """Enough messages for both workers to prefetch their limit of four."""
 PREFETCH_S = 1
@@ -57,7 +59,9 @@ class QueueInjector(Injector):
         name = cluster.active["mailer"][0]
         text = f"{name}, one of two workers, is frozen while it holds messages."
         with self._label(event, text, "mailer") as label:
-            label["reason"] = rf"\b{name}\b"
+            label["reason"] = (
+                rf"\b{name}\b|{cluster.instance_id(name)[:ID_PREFIX_CHARS]}"
+            )
             # An idle worker holds nothing. One that is busy prefetches messages.
             cluster.configure([name], delay_ms=2000 * PREFETCH_S)
             self._post(f"/receipts?count={BURST_SIZE}")

@@ -1,10 +1,23 @@
-"""A file with the start and the success of each job, from which labels count lost work."""
+"""What the labels of the fault laboratory need from a worker: its jobs and its identity."""
 
 import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+from celery.signals import worker_process_init
+from opentelemetry import trace
+
+
+@worker_process_init.connect
+def record_instance_id(**_: object) -> None:
+    """Save the random id with which the SDK replaces the configured one after a fork."""
+    if "LEDGER_FILE" in os.environ:
+        instance_id = trace.get_tracer_provider().resource.attributes[
+            "service.instance.id"
+        ]
+        Path(os.environ["SETTINGS_DIR"], "instance_id").write_text(instance_id)
 
 
 @contextmanager

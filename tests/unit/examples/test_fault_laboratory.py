@@ -134,6 +134,7 @@ def cluster(load, tmp_path):
     directories = tmp_path, tmp_path, "http://stack.invalid", tmp_path
     cluster = load("queue_cluster").QueueCluster(*directories)
     cluster.active |= {"mailer": ["mailer-1", "mailer-2"], "orders": ["orders-3"]}
+    cluster.configure(["mailer-1"], instance_id="2c798ca6-567c-4942-87af-ae9e00d7db03")
     return cluster
 
 
@@ -154,7 +155,7 @@ def cluster(load, tmp_path):
             "mailer",
             "it consumed nothing",
         ),
-        ("frozen_worker", "mailer", ["mailer-1"], "mailer", "instance mailer-1"),
+        ("frozen_worker", "mailer", ["mailer-1"], "mailer", "instance 2c798ca6-567c"),
         ("slow_job", "build_statement", [], "mailer", "run/build_statement"),
         ("failing_job", "send_receipt", [], "mailer", "TemplateError"),
         ("retried_message", "send_receipt", [], "mailer", "was retried"),
