@@ -64,7 +64,9 @@ class QueueInjector(Injector):
             )
             # An idle worker holds nothing. One that is busy prefetches messages.
             cluster.configure([name], delay_ms=2000 * PREFETCH_S)
-            self._post(f"/receipts?count={BURST_SIZE}")
+            # Each has its own trace, so that sampling does not drop them together.
+            for order_id in range(BURST_SIZE):
+                self._post(f"/receipts/{order_id}")
             time.sleep(PREFETCH_S)
             cluster.configure([name], delay_ms=0)
             self._pause([name], event.duration_s)
