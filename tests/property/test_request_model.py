@@ -50,12 +50,16 @@ _SPANS = [
     ("GET", Kind.SERVER, _GET),
     ("GET /items/{id}", Kind.SERVER, _GET | {"http.route": "/items/{id}"}),
     ("GET /items/*", Kind.SERVER, _GET),
+    ("GET /", Kind.SERVER, _GET),
+    ("GET /item", Kind.SERVER, _GET),
+    ("GET /old", Kind.SERVER, _GET | {"url.path": "/old", "http.status_code": 404}),
     ("GET", Kind.SERVER, _GET | {"http.status_code": 404}),
     ("GET", Kind.CLIENT, _GET),
     ("GET", Kind.CLIENT, _GET | {"http.status_code": 404}),
     ("GET /live", Kind.SERVER, _GET | {"http.status_code": 101}),
     ("/live", Kind.SERVER, {"url.scheme": "ws"}),
     ("Prices/Watch", Kind.SERVER, {"rpc.system": "grpc"}),
+    ("handler", Kind.INTERNAL, {"http.route": "/items/:id"}),
     ("send", Kind.PRODUCER, {}),
     ("process", Kind.CONSUMER, {}),
 ]
@@ -113,6 +117,21 @@ def test_columns_have_the_requests_of_the_model(rng):
                     entry,
                     analysed,
                 )
+
+
+@pytest.mark.parametrize("routes", [("/api", "/api/items"), ("/api/items", "/api")])
+def test_model_takes_the_longest_of_the_routes_that_start_together(routes):
+    """The spans of random traces start at different times."""
+    sent = [SpanFacts("GET", Kind.SERVER, _GET)]
+    sent += [SpanFacts("layer", Kind.INTERNAL, {"http.route": each}) for each in routes]
+    spans = [
+        AnalysedSpan.of(
+            TimedSpan(10 + at, 10 if at else None, 0, 10, "api"), "api", each
+        )
+        for at, each in enumerate(sent)
+    ]
+
+    assert TraceRequests(spans).of(0).operation == "GET /api/items"
 
 
 @pytest.mark.parametrize(

@@ -30,6 +30,7 @@ _SPANS = [
     ("handler", _INTERNAL, {"http.route": "/items"}),
     ("/live", _SERVER, {"url.scheme": "ws"}),
     ("shop.Shop/Watch", _SERVER, {"rpc.system": "grpc"}),
+    ("GET /old/7", _SERVER, _GET | {"url.path": "/old/7"}),
     ("step", _INTERNAL, {}),
     ("GET", _CLIENT, _GET),
     ("SELECT", _CLIENT, {"db.system": "mysql", "db.statement": "SELECT 1"}),

@@ -22,11 +22,16 @@ HANDLED_NOTE: Final = " (root span succeeded)"
 
 
 class Consequence(NamedTuple):
-    """The fields of a `TraceError` that depend on its request, and the note of its headline."""
+    """The fields of a `TraceError` that depend on its request, and the note of its headline.
+
+    Attributes:
+        is_declined: Whether the trace starts with a call that counts as rejected.
+    """
 
     impact: Impact
     endpoint: tuple[str, str]
     note: str = ""
+    is_declined: bool = False
 
 
 def requests_of(
@@ -65,7 +70,9 @@ def consequence_of(
         if at in by_entry and by_entry[at].work is not Work.BACKGROUND
     ]
     top = spans[path[-1]]
-    if entries and len(spans) == 1 and top.kind == SpanKind.CLIENT:
+    is_call = bool(entries) and top.kind == SpanKind.CLIENT
+    is_declined = is_call and by_entry[path[-1]].outcome is Outcome.REJECTED
+    if is_call and len(spans) == 1 and not is_declined:
         return Consequence("job", _endpoint(top))
     if not entries:
         # The jobs of a worker lack their parent while the span of its process is open.
@@ -84,9 +91,8 @@ def consequence_of(
         and outcome is Outcome.SUCCEEDED
     ):
         outcome = by_entry[served[0]].outcome
-    is_declined = outcome is Outcome.REJECTED and top.kind == SpanKind.CLIENT
-    if outcome is Outcome.FAILED or is_declined:
-        return Consequence("job" if is_declined else "request", endpoint)
+    if outcome is Outcome.FAILED:
+        return Consequence("request", endpoint)
     has_succeeded = not top.parent_id and top.status != StatusCode.ERROR
     note = HANDLED_NOTE if has_succeeded else ""
     for span, above in pairwise(spans[at] for at in path):
@@ -94,7 +100,7 @@ def consequence_of(
             if span.status == StatusCode.ERROR:
                 return Consequence("job", _endpoint(span))
             return Consequence("handled", _endpoint(span), note)
-    return Consequence("handled", endpoint, note)
+    return Consequence("handled", endpoint, note, is_declined)
 
 
 def _endpoint(span: SpanOutline) -> tuple[str, str]:
@@ -108,6 +114,4 @@ def _is_detached(span: SpanOutline, parent: SpanOutline) -> bool:
     if span.service != parent.service:
         return parent.kind == SpanKind.PRODUCER
     # Only the clocks of one service are comparable.
-    # A span fails when it ends, and a parent that has ended cannot handle that.
-    at_ns = span.start_ns + span.duration_ns * (span.status == StatusCode.ERROR)
-    return at_ns > parent.start_ns + parent.duration_ns + MIN_SKEW_NS
+    return span.start_ns > parent.start_ns + parent.duration_ns + MIN_SKEW_NS

@@ -55,6 +55,8 @@ def recorded_as(operation: str, *, is_prefix: bool = False) -> str:
 
 def renamed_to(operation: str, *, is_prefix: bool = False) -> str:
     """Return the condition for the spans whose attributes may give an operation's name, if any can."""
+    if re.fullmatch(dialects.METHODS, operation):
+        return _unknown_paths(operation)
     first, _, rest = operation.partition(" ")
     if not (rest and re.fullmatch("[A-Za-z_]+", first)):
         return ""
@@ -73,6 +75,18 @@ def renamed_to(operation: str, *, is_prefix: bool = False) -> str:
     ]
     method = _any_matches((*keys.HTTP_METHOD, dialects.METHOD_KEY), first)
     return all_of([matches("name", dialects.GENERIC_NAMES), method, any_of(targets)])
+
+
+def _unknown_paths(method: str) -> str:
+    """Return the condition for the spans that `names_unknown_path` may accept."""
+    status = dialects.UNMATCHED_STATUS
+    is_unmatched = any_of(
+        f"{field_of(key)} = {value}"
+        for key in keys.HTTP_STATUS
+        for value in (status, quoted(status))
+    )
+    lacks_route = f"!({_any_matches(keys.ROUTE, '.+')})"
+    return all_of([matches("name", f"(?s){method} /.*"), is_unmatched, lacks_route])
 
 
 def _any_matches(names: Iterable[str], pattern: str) -> str:

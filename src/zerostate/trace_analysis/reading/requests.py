@@ -54,7 +54,7 @@ class Work(IntEnum):
     JOB = 2
     """Other work that starts a trace or enters a service, such as a script."""
     SESSION = 3
-    """A WebSocket or another long stream. Its duration is no latency."""
+    """A WebSocket or another upgraded connection. Its duration is no latency."""
 
     @property
     def is_received(self) -> bool:
@@ -169,7 +169,8 @@ class TraceRequests:
             if len(callees[entry]) == 1:
                 [callee] = callees[entry]
                 if self._is_proxy(members[entry], members[callee]):
-                    self._pass_on(requests, entry, callee)
+                    self._pass_on_failure(requests, entry, callee)
+                    self._forward(requests, entry, members[callee])
             if (parent := self.parents[entry]) is not None:
                 callees[self.entries[parent]].append(entry)
         return requests
@@ -289,7 +290,11 @@ class TraceRequests:
         rejection = roles.rejection(span.attributes, has_error_status=span.is_failed)
         if not routed or rejection == routes.UNMATCHED:
             return name
-        last = max(routed, key=lambda each: each.timed.start_ns)
+        # Node.js records starts in whole milliseconds, so a router and its handler tie.
+        last = max(
+            routed,
+            key=lambda each: (each.timed.start_ns, routes.specificity(each.route)),
+        )
         return routes.routed_name(method, last.route)
 
     def _outcome(
@@ -308,8 +313,8 @@ class TraceRequests:
             return Outcome.FAILED, self._earliest(abandoned)
         if self._is_rejected(entry) or self._is_withdrawn(entry, members):
             return Outcome.REJECTED, entry
-        if self._spans[entry].is_failed:
-            is_declined = self._is_root_job(entry) and _is_declined(self._spans[entry])
+        is_declined = self._is_root_job(entry) and _is_declined(span)
+        if is_declined or span.is_failed:
             return Outcome.REJECTED if is_declined else Outcome.FAILED, entry
         return self._inner_outcome(entry, naming, members, abandoned)
 
@@ -408,12 +413,24 @@ class TraceRequests:
             and routes.may_forward(self._own_name(members), self._own_name(of_callee))
         )
 
-    def _pass_on(self, requests: dict[int, Request], entry: int, callee: int) -> None:
-        """Give a proxy's request the route of its callee, and a failure that the response hides."""
+    @staticmethod
+    def _pass_on_failure(requests: dict[int, Request], entry: int, callee: int) -> None:
+        """Give a proxy's request the failure that the response of its callee hides."""
         proxy, served = requests[entry], requests[callee]
         is_hidden = served.outcome is Outcome.FAILED and served.deciding != callee
         if is_hidden and proxy.outcome is Outcome.SUCCEEDED:
-            proxy = proxy._replace(outcome=Outcome.FAILED, deciding=served.deciding)
+            requests[entry] = proxy._replace(
+                outcome=Outcome.FAILED, deciding=served.deciding
+            )
+
+    def _forward(
+        self, requests: dict[int, Request], entry: int, of_callee: Sequence[int]
+    ) -> None:
+        """Mark the callee of a proxy as forwarded, and give the proxy's request its route."""
+        callee = of_callee[0]
+        proxy, served = requests[entry], requests[callee]
+        if not routes.covers(proxy.operation, self._own_name(of_callee)):
+            return
         outer, inner = (
             routes.method_of(self._spans[each].attributes) for each in (entry, callee)
         )
@@ -422,8 +439,7 @@ class TraceRequests:
             requests[callee] = served._replace(is_forwarded=True)
             is_named = not routes.lacks_route(served.operation)
             if is_named and routes.lacks_route(proxy.operation):
-                proxy = proxy._replace(operation=served.operation)
-        requests[entry] = proxy
+                requests[entry] = proxy._replace(operation=served.operation)
 
 
 def is_abandoned(server: AnalysedSpan, operation: AnalysedSpan) -> bool:
@@ -450,9 +466,7 @@ def _role(span: AnalysedSpan) -> Role:
 
 
 def _is_session(span: AnalysedSpan) -> bool:
-    return span.is_server and roles.is_session(
-        roles.operation_name(span.name), span.attributes, span.timed.duration_ns
-    )
+    return span.is_server and roles.is_session(span.attributes)
 
 
 def _is_consumer(span: AnalysedSpan) -> bool:
@@ -472,7 +486,7 @@ def _is_call(span: AnalysedSpan) -> bool:
 
 
 def _is_declined(span: AnalysedSpan) -> bool:
-    """Return whether a failed span is a call that its callee rejected as invalid."""
+    """Return whether a span is a call that its callee rejected as invalid."""
     return _is_call(span) and status_of(span.attributes).fault is Fault.CALLER
 
 

@@ -25,11 +25,7 @@ from zerostate.trace_analysis.reading.tables.conventions import (
     first_of,
     first_text,
 )
-from zerostate.trace_analysis.reading.tables.dialects import (
-    MIN_STREAM_NS,
-    RESPONSE_RECORDERS,
-    SESSION_NAMES,
-)
+from zerostate.trace_analysis.reading.tables.dialects import RESPONSE_RECORDERS
 
 MAX_NAME_CHARS: Final = 300
 
@@ -100,17 +96,17 @@ def is_handler(attributes: Mapping[str, object]) -> bool:
     return bool(first_text(attributes, *ROUTE))
 
 
-def is_session(name: str, attributes: Mapping[str, object], duration_ns: int) -> bool:
-    """Return whether a server span lasts as long as its client stays connected."""
+def is_session(attributes: Mapping[str, object]) -> bool:
+    """Return whether a server span lasts as long as its client stays connected.
+
+    A name and a duration are no evidence, because a request that hangs has them too.
+    """
     status = http_status(attributes)
     # A refused handshake is a request.
     if status.startswith(("3", "4", "5")):
         return False
-    return (
-        status == SWITCHING_PROTOCOLS
-        or bool(re.fullmatch(SESSION_SCHEMES, first_text(attributes, *SCHEME)))
-        or (duration_ns >= MIN_STREAM_NS and bool(re.search(SESSION_NAMES, name)))
-    )
+    scheme = first_text(attributes, *SCHEME)
+    return status == SWITCHING_PROTOCOLS or bool(re.fullmatch(SESSION_SCHEMES, scheme))
 
 
 def processes_message(attributes: Mapping[str, object]) -> bool:

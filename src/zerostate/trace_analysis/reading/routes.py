@@ -33,6 +33,11 @@ def specific_route(attributes: Mapping[str, object]) -> str:
     return route if route.startswith("/") and not lacks_route(route) else ""
 
 
+def specificity(route: str) -> tuple[int, str]:
+    """Return a key by which a route sorts after those with fewer segments."""
+    return route.count("/"), route
+
+
 def routed_name(method: str, route: str) -> str:
     return operation_name(f"{method} {route}")
 
@@ -41,3 +46,17 @@ def may_forward(caller: str, callee: str) -> bool:
     """Return whether the name of a request has no route, or only a prefix of its callee's."""
     prefix = caller.partition("/")[2].rstrip("*/")
     return callee.partition("/")[2].startswith(prefix)
+
+
+def covers(caller: str, callee: str) -> bool:
+    """Like `may_forward`, with enough evidence to count both requests as one.
+
+    A prefix consists of whole segments, and the route ``/`` is a page like any other.
+    """
+    if prefix := _segments(caller):
+        return _segments(callee)[: len(prefix)] == prefix
+    return lacks_route(caller) or caller == callee
+
+
+def _segments(operation: str) -> list[str]:
+    return list(filter(None, operation.partition("/")[2].rstrip("*").split("/")))

@@ -28,6 +28,7 @@ from zerostate.trace_analysis.reading.standard_form import (
 from zerostate.trace_analysis.reading.statements.statement import BLOCKING, Cursor
 from zerostate.trace_analysis.reading.tables import conventions as keys
 from zerostate.trace_analysis.reading.tables.conventions import first_of, first_text
+from zerostate.trace_analysis.reading.tables.dialects import UNARY_NAMES
 
 MAX_TEXT_CHARS: Final = 300
 
@@ -60,7 +61,8 @@ class Shape(NamedTuple):
         peer: The callee or queue, as the service graph names it.
         server: The callee without its database name.
         is_blocking: Whether the span waits by design, like a stream or a blocking read.
-        is_rejected: Whether the callee responded that the request is invalid.
+        is_rejected: Whether the callee responded that the request is invalid, and the call
+            has failed or starts a trace.
         rejection: The status of a server span that declined its request. Such a span has
             not failed, although some instrumentations mark it as an error.
         statement: The fingerprint of a query.
@@ -146,7 +148,7 @@ class Shape(NamedTuple):
         if responds:
             rejection = roles.rejection(attributes, has_error_status=error is not None)
         error = None if rejection else error
-        status = status_of({} if error is None else attributes)
+        status = status_of(attributes if error is not None or span.is_root else {})
         if error is not None:
             # The first of several lines may be only a heading.
             has_heading = "\n" in error.strip() or ":\n" in error
@@ -177,9 +179,10 @@ class Shape(NamedTuple):
         )
         if kind == Kind.SERVER:
             min_wait_s = 0 if error is None else roles.min_wait_s(attributes)
-            is_session = roles.is_session(name, attributes, span.duration_ns)
+            is_session = roles.is_session(attributes)
+            is_poll = is_stream and not re.search(UNARY_NAMES, name)
             return shape._replace(
-                is_blocking=is_stream or is_session,
+                is_blocking=is_poll or is_session,
                 is_session=is_session,
                 min_wait_s=min_wait_s,
             )

@@ -95,6 +95,8 @@ def standard_form(span: SpanFacts) -> SpanFacts:
 
 def in_dialect(span: SpanFacts, dialect: table.Dialect | None) -> SpanFacts:
     """Like `standard_form`, for a span whose dialect is known."""
+    if span.kind == Kind.SERVER and names_unknown_path(span.name, span.attributes):
+        span = span._replace(name=span.name.partition(" ")[0])
     if dialect:
         span = span._replace(attributes=_translated(span.attributes, dialect))
     if implied := _implied_attributes(span):
@@ -112,6 +114,21 @@ def in_dialect(span: SpanFacts, dialect: table.Dialect | None) -> SpanFacts:
     if _holds_connection(span):
         span = span._replace(kind=Kind.INTERNAL)
     return span
+
+
+def names_unknown_path(name: str, attributes: Mapping[str, object]) -> bool:
+    """Return whether a server span is named after a path that matched no route, as in Pyramid."""
+    if http_status(attributes) != table.UNMATCHED_STATUS:
+        return False
+    method, _, path = name.partition(" ")
+    target = first_text(attributes, *keys.URL_PATH)
+    return (
+        path.startswith("/")
+        and path in (target, re.sub(table.AROUND_PATH, "", target))
+        and method == first_text(attributes, *keys.HTTP_METHOD)
+        and bool(_METHOD.fullmatch(method))
+        and not first_text(attributes, *keys.ROUTE)
+    )
 
 
 def ending_of(span: SpanFacts) -> Ending:

@@ -109,3 +109,59 @@ def test_fault_behind_a_proxy_is_one_incident(backend, status, operation):
     assert [(e["service"], e["operation"]) for e in entries] == [("proxy", operation)]
     # Its measurements are not divided by route, which would leave too few for a baseline.
     assert incident["path"][-1] == {"name": "proxy", "operation": "GET"}
+
+
+@pytest.mark.parametrize(
+    ("route", "is_forwarded"),
+    [
+        ("/", False),
+        ("/user", False),
+        ("/users", True),
+        ("/users/*", True),
+        ("/*", True),
+    ],
+)
+def test_request_is_forwarded_only_below_whole_segments(route, is_forwarded):
+    spans = Recording()
+    page = spans.add(f"web GET {route}", 1, facts=http(200))
+    call = spans.add("web GET", 1, parent=page, kind=SpanKind.CLIENT, facts=http(200))
+    served = spans.add("api GET /users/{id}/orders", 1, parent=call, facts=http(200))
+    operation = {
+        "kind": SpanKind.INTERNAL,
+        "facts": {"graphql.operation.type": "query"},
+    }
+    spans.add("api query", 1, parent=served, error="denied", **operation)
+
+    api, web = view_of(spans, "services")["services"]
+
+    assert ("forwarded" in api) == is_forwarded
+    assert web["errors"] == 1
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_request_has_the_longest_of_the_routes_that_start_together(step):
+    spans = Recording()
+    request = spans.add("api GET", 1, facts=http(200))
+    for route in ("/api", "/api/items/:id", "/static")[::step]:
+        fields = {"kind": SpanKind.INTERNAL, "facts": {"http.route": route}}
+        spans.add("api layer", 1.001, parent=request, **fields)
+
+    assert list(_endpoints(spans, "api")) == ["GET /api/items/:id"]
+
+
+def test_unknown_path_in_a_name_is_no_endpoint(monkeypatch):
+    monkeypatch.setattr(work_candidates, "FEW_SPANS", 0)
+    spans = Recording()
+    for path in ("/no/such/page1", "/7.php", "/items/12"):
+        spans.add(f"api GET {path}", 1, facts=http(404) | {"http.target": f"{path}?a"})
+    spans.add("api GET /old", 1, facts=http("404") | {"url.path": "/old"})
+    spans.add("api GET /about", 1, facts=http(200) | {"url.path": "/about"})
+    spans.add("api GET /users/{id}", 1, facts=http(404) | {"url.path": "/users/7"})
+    routed = {"url.path": "/cart", "http.route": "/cart"}
+    spans.add("api GET /cart", 1, facts=http(404) | routed)
+
+    rows = _endpoints(spans, "api")
+
+    calls = {name: row["calls"] for name, row in rows.items()}
+    assert calls == {"GET": 4, "GET /about": 1, "GET /users/{id}": 1, "GET /cart": 1}
+    assert count_matches(spans, rows["GET"]["traces"]["all"]) == 4

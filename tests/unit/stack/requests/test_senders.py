@@ -6,6 +6,7 @@ from kit.stack.recording import Recording, http
 from kit.stack.spans import T0_NS
 from kit.stack.views import count_matches, view_of
 from zerostate.stack.otlp import Event, Link, SpanKind
+from zerostate.stack.store.queries import work_candidates
 
 _CLIENT = SpanKind.CLIENT
 _POSTGRES = {"db.system.name": "postgresql", "server.address": "db"}
@@ -32,6 +33,19 @@ def test_call_that_links_to_a_prepared_statement_executes_it():
     assert _statements(spans) == [(slow, 10), (fast, 10)]
     findings = view_of(spans, "findings")["findings"]
     assert [(e["kind"], e["subject"]) for e in findings] == [("slow_query", slow)]
+
+
+def test_call_does_not_execute_the_statement_of_another_trace():
+    spans = Recording()
+    text = "SELECT name FROM account"
+    first, second = (spans.add("shop GET /report", at_s, 1) for at_s in (1, 2))
+    facts = _POSTGRES | {"db.query.text": text}
+    query = spans.add("shop SELECT", 1, parent=first, kind=_CLIENT, facts=facts)
+    link = Link(trace_id=query.trace_id, span_id=query.span_id)
+    linked = {"kind": _CLIENT, "facts": _POSTGRES, "links": [link]}
+    spans.add("shop PDOStatement::execute", 2, parent=second, **linked)
+
+    assert dict(_statements(spans))[text] == 1
 
 
 def test_database_span_of_datadog_has_a_statement_and_an_address():
@@ -90,14 +104,51 @@ def test_fetches_and_clicks_of_a_page_are_jobs_with_outcomes():
     assert count_matches(spans, jobs["traces"]["failed"]) == 2
 
 
-@pytest.mark.parametrize(("time_s", "impact"), [(0.02, "job"), (0.5, "handled")])
-def test_failure_after_the_end_of_its_parent_is_not_handled(time_s, impact):
+@pytest.mark.parametrize(
+    ("kind", "time_s", "failures"),
+    [
+        (SpanKind.INTERNAL, 0.02, 1),
+        (SpanKind.INTERNAL, 0.5, 0),
+        (SpanKind.SERVER, 0.02, 0),
+    ],
+)
+def test_late_failure_of_a_call_is_handled_unless_its_work_failed(
+    kind, time_s, failures
+):
     spans = Recording()
-    _fetch(spans, 1.005, 500, spans.add("web GET /", 1, time_s))
+    _fetch(spans, 1.005, 500, spans.add("web work", 1, time_s, kind=kind))
 
     [group] = view_of(spans, "errors")["groups"]
 
-    assert group["impact"] == impact
+    assert (
+        count_matches(spans, "{ work:kind != nil && work:outcome = failed }")
+        == failures
+    )
+    assert group["impact"] == ("request" if failures else "handled")
+
+
+@pytest.mark.parametrize("error", ["", None])
+@pytest.mark.parametrize("is_served", [False, True])
+def test_rejected_call_that_starts_a_trace_has_no_error_group(error, is_served):
+    spans = Recording()
+    call = spans.add("web GET", 1, kind=_CLIENT, facts=http(404), error=error)
+    if is_served:
+        spans.add("api GET /item", 1, parent=call, facts=http(404), error=error)
+
+    [jobs] = view_of(spans, "endpoints", service="web")["operations"]
+
+    assert (jobs["calls"], jobs["errors"], jobs["rejected"]) == (1, 0, 1)
+    assert view_of(spans, "errors")["groups"] == []
+
+
+@pytest.mark.parametrize("error", ["", None])
+def test_search_finds_a_rejected_call_that_starts_a_trace(monkeypatch, error):
+    monkeypatch.setattr(work_candidates, "FEW_SPANS", 0)
+    spans = Recording()
+    spans.add("web GET", 1, kind=_CLIENT, facts=http(404), error=error)
+    _fetch(spans, 2, 200)
+
+    assert count_matches(spans, "{ work:outcome = rejected }") == 1
 
 
 @pytest.mark.parametrize(

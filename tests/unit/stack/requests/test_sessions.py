@@ -1,4 +1,4 @@
-"""WebSockets and other long streams, which are not requests."""
+"""WebSockets, which are not requests."""
 
 import pytest
 
@@ -17,7 +17,7 @@ def _service(spans):
 
 @pytest.mark.parametrize(
     ("name", "facts"),
-    [("/live", _WEBSOCKET), ("GET /live", http(101)), ("GET /prices/sse", http(200))],
+    [("/live", _WEBSOCKET), ("GET /live", http(101))],
 )
 def test_session_is_counted_apart_from_the_requests(name, facts):
     spans = Recording().serve("chat GET /rooms", range(10))
@@ -35,7 +35,7 @@ def test_session_is_counted_apart_from_the_requests(name, facts):
     ("name", "time_s", "facts"),
     [
         ("GET /events", 30, http(200)),
-        ("GET /prices/sse", 1, http(200)),
+        ("GET /prices/stream", 30, http(200)),
         ("/live", 1, _WEBSOCKET | http(403)),
     ],
 )
@@ -74,3 +74,19 @@ def test_handlers_inside_a_session_are_requests():
 
     assert (service["calls"], service["errors"]) == (2, 1)
     assert (service["sessions"]["calls"], service["sessions"]["errors"]) == (1, 0)
+
+
+@pytest.mark.parametrize(
+    ("method", "code"), [("Subscribe", 0), ("Subscribe", 4), ("WatchItem", 0)]
+)
+def test_hang_of_a_method_with_the_name_of_a_stream_is_an_incident(method, code):
+    spans = Recording()
+    for at_s in range(0, 600, 2):
+        hangs = 300 <= at_s < 420
+        facts = {"rpc.system": "grpc", "rpc.grpc.status_code": code * hangs}
+        spans.add(f"news shop.News/{method}", at_s, 30 if hangs else 0.02, facts=facts)
+
+    service = _service(spans)
+
+    assert (service["calls"], service["errors"]) == (300, 60 if code else 0)
+    assert len(spans.incidents(600)) == 1

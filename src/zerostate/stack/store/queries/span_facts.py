@@ -29,6 +29,7 @@ from zerostate.trace_analysis.reading.roles import (
 from zerostate.trace_analysis.reading.standard_form import (
     DURATION_STEPS_NS,
     MAX_ERROR_CHARS,
+    names_unknown_path,
 )
 from zerostate.trace_analysis.reading.statements.statement import MAX_TEXT_CHARS
 from zerostate.trace_analysis.reading.tables import conventions as keys
@@ -116,7 +117,7 @@ class Readers:
 
     def of(self, key: str) -> Array:
         if key in keys.URL_PATH:
-            return self._may_be_named_by_path
+            return np.asarray(self.may_be_named_by_path | self.may_name_path)
         if key == keys.ERROR_MESSAGE:
             return self.is_failed
         if key in senders.THROWN:
@@ -130,7 +131,13 @@ class Readers:
         return np.ones_like(self.is_server) if key in SERVER_KEYS else ~self.is_server
 
     @cached_property
-    def _may_be_named_by_path(self) -> Array:
+    def may_name_path(self) -> Array:
+        """A mask of the server spans whose name is a method and a route or a path."""
+        has_path = _matches(self._names, f"^(?:{senders.METHODS}) /")
+        return np.asarray(self.is_server & has_path)
+
+    @cached_property
+    def may_be_named_by_path(self) -> Array:
         is_generic = _matches(self._names, f"^(?:{senders.GENERIC_NAMES})$")
         return np.asarray(self.is_internal_root | (self.is_server & is_generic))
 
@@ -148,7 +155,8 @@ def distinct_facts(
         wanted[key] = _matches(present[key], _ONLY_VALUES[key])
     for key in present.keys() & keys.URL_PATH:
         is_probe = _matches(present[key], keys.PROBE_WORDS)
-        wanted[key] = readers.of(key) & (is_probe | has_thrown | ~readers.is_server)
+        is_usable = is_probe | has_thrown | ~readers.is_server
+        wanted[key] = readers.may_be_named_by_path & is_usable
     is_dialect = np.zeros(len(spans), bool)
     if (methods := present.get(senders.METHOD_KEY)) is not None:
         is_dialect = _matches(methods, f"^(?:{senders.METHODS})$")
@@ -161,6 +169,13 @@ def distinct_facts(
     codes, values = _encoded(present | {"kind": spans["kind"]})
     for key, is_wanted in wanted.items():
         codes[key] = np.where(is_wanted, codes[key], -1)
+    if len(at := _unknown_paths(present, readers)):
+        # A path and a name are masked differently, so these spans get the path in their name.
+        key = keys.URL_PATH[0]
+        paths = values.get(key, [])
+        codes.setdefault(key, np.full(len(spans), -1))
+        codes[key][at] = len(paths) + codes["operation"][at]
+        values[key] = [*paths, *(e.partition(" ")[2] for e in values["operation"])]
     codes["is_root"] = readers.is_unserved_root.astype(np.int32) - 1
     values["is_root"] = [True]
     codes["is_ok"] = (spans["status"].to_numpy() == StatusCode.OK).astype(np.int32) - 1
@@ -169,6 +184,22 @@ def distinct_facts(
     codes["duration_ns"] = steps * (spans["kind"].to_numpy() > SpanKind.INTERNAL) - 1
     values["duration_ns"] = list(DURATION_STEPS_NS)
     return _combinations(codes, values)
+
+
+def _unknown_paths(present: Mapping[str, pa.ChunkedArray], readers: Readers) -> Array:
+    """Return the indexes of the spans that `names_unknown_path` accepts."""
+    is_unmatched = np.zeros_like(readers.is_server)
+    for key in present.keys() & keys.HTTP_STATUS:
+        is_unmatched |= _matches(present[key], f"^{senders.UNMATCHED_STATUS}$")
+    for key in present.keys() & keys.ROUTE:
+        is_unmatched &= ~_matches(present[key], ".")
+    at = np.flatnonzero(is_unmatched & readers.may_name_path)
+    if not len(at):
+        return at
+    read = {"operation", *keys.HTTP_STATUS, *keys.HTTP_METHOD, *keys.URL_PATH}
+    rows = pa.table({key: present[key].take(at) for key in present.keys() & read})
+    is_unknown = [names_unknown_path(e["operation"], e) for e in rows.to_pylist()]
+    return np.asarray(at[is_unknown])
 
 
 def _of_database_calls(

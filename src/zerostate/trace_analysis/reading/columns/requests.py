@@ -3,13 +3,19 @@
 `reading.requests` defines the same rules for a single trace.
 """
 
+from collections.abc import Callable
 from functools import cached_property
 from typing import Final, final
 
 import numpy as np
 
 from zerostate.trace_analysis.reading import routes
-from zerostate.trace_analysis.reading.columns.arrays import combine, encode, reshaped
+from zerostate.trace_analysis.reading.columns.arrays import (
+    combine,
+    encode,
+    largest_of,
+    reshaped,
+)
 from zerostate.trace_analysis.reading.columns.spans import (
     Array,
     Spans,
@@ -83,7 +89,7 @@ class RequestColumns:
         self.deciding: Final = self._index.copy()
         self._decide()
         self._routed = self._with_inner_routes()
-        proxied = self._proxied(self._routed)
+        proxied = self._proxied()
         self._pass_on_failures(proxied)
         self.is_forwarded: Final = self._forwarded(proxied)
         self.named: Final = self._with_forwarded_routes(self._routed)
@@ -366,10 +372,12 @@ class RequestColumns:
         """Apply the outcomes of their calls to the jobs that start a trace."""
         spans, rows = self._spans, self._spans.rows
         is_job = (self.work == Work.JOB) & self._is_root
-        if not (is_job[self.entries] & rows["failed"]).any():
+        if not is_job.any():
             return
         is_declined = spans.column("is_rejected", bool)
-        self.outcome[is_job & is_declined & rows["failed"]] = Outcome.REJECTED
+        self.outcome[is_job & is_declined] = Outcome.REJECTED
+        if not (is_job[self.entries] & rows["failed"]).any():
+            return
         is_open = is_job & ~responds & (self.outcome == Outcome.SUCCEEDED)
         end_s = rows["start_s"] + rows["time_s"]
         self._fail_requests(
@@ -402,13 +410,16 @@ class RequestColumns:
         if not any(is_open):
             return spans
         codes = spans.rows["shape"]
-        at = np.flatnonzero(spans.column("route", bool) & ~self.is_entry)[::-1]
+        at = np.flatnonzero(spans.column("route", bool) & ~self.is_entry)
         at = at[np.array(is_open)[codes[self.entries[at]]]]
-        entries, lasts = np.unique(self.entries[at], return_index=True)
+        ordered = sorted({each.route for each in spans.shapes}, key=routes.specificity)
+        rank_of = {route: rank for rank, route in enumerate(ordered)}
+        ranks = encode((each.route for each in spans.shapes), rank_of)[codes[at]]
+        lasts = at[largest_of(self.entries[at], ranks, spans.rows["start_s"][at])]
         return reshaped(
             spans,
-            entries,
-            at[lasts],
+            self.entries[lasts],
+            lasts,
             lambda own, inner: _renamed(
                 own, routes.routed_name(own.method, inner.route)
             ),
@@ -417,7 +428,7 @@ class RequestColumns:
     def _callers(self, at: Array) -> Array:
         return np.asarray(self.entries[self.parents[at]])
 
-    def _proxied(self, spans: Spans) -> Array:
+    def _proxied(self) -> Array:
         """Return the indexes of the requests whose caller did nothing but forward to them."""
         at = np.flatnonzero(self.is_entry & self.has_parent)
         if not len(at):
@@ -430,13 +441,18 @@ class RequestColumns:
             & (self._count(self.entries[self._kind == Kind.CLIENT]) <= 1)
         )
         at = at[may_be_proxy[self._callers(at)]]
+        return np.asarray(at[self._compare_names(at, routes.may_forward)])
+
+    def _compare_names(self, at: Array, compare: Callable[[str, str], bool]) -> Array:
+        """Apply `compare` to the names of the caller of each request and of the request itself."""
+        spans = self._routed
         outer, inner = (spans.rows["shape"][each] for each in (self._callers(at), at))
         examples, groups = combine(outer, inner)
-        forwards = [
-            routes.may_forward(spans.shapes[outer[e]].name, spans.shapes[inner[e]].name)
+        results = [
+            compare(spans.shapes[outer[e]].name, spans.shapes[inner[e]].name)
             for e in examples.tolist()
         ]
-        return np.asarray(at[np.array(forwards, bool)[groups]])
+        return np.asarray(np.array(results, bool)[groups])
 
     def _pass_on_failures(self, proxied: Array) -> None:
         while True:
@@ -464,6 +480,7 @@ class RequestColumns:
                 & (self.work[callers] == Work.SERVED)
                 & (outer == inner)
                 & (outer != 0)
+                & self._compare_names(proxied, routes.covers)
             )
         return is_forwarded
 

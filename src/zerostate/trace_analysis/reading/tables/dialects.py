@@ -164,10 +164,8 @@ DISCONNECT_WORDS: Final = "(?i:499|cancel|abort|clos|connect|pipe|reset|client)"
 STREAM_NAMES: Final = "(?:Stream|Tail|Follow|Listen|Chat)(?:ing)?(?:[A-Z][A-Za-z]*)?$|/(?:stream|sse|events)$"
 """Finds the operations that normally last until their caller leaves, besides long polls."""
 
-SESSION_NAMES: Final = (
-    r"(?:Stream(?:ing)?|Watch|Subscribe)(?:[A-Z][A-Za-z]*)?$|/(?:stream|sse)$"
-)
-"""Finds the operations that are sessions if they last `MIN_STREAM_NS`. A wrong match would hide a hang."""
+UNARY_NAMES: Final = r"(?:^|[/. ])(?:Subscribe(?:[A-Z]\w*)?|Watch[A-Z]\w*)$"
+"""Finds the names of long polls that ordinary methods have too, so that a long request may be a hang."""
 
 MIN_STREAM_NS: Final = 25 * NS_PER_S
 """A request that its caller ends this late is more likely a stream than a timeout. Spans do not say which."""
