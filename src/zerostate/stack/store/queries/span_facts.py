@@ -121,7 +121,7 @@ class Readers:
         if key == keys.ERROR_MESSAGE:
             return self.is_failed
         if key in senders.THROWN:
-            return (
+            return np.asarray(
                 self.is_failed
                 | self.is_server
                 | self.is_consumer
