@@ -234,7 +234,7 @@ def _check_failures(views):
         (e["service"], e["operation"], e["failed"]) for e in incident["operations"]
     } == {
         ("api", "mutation Pay", len(_FAULT_S)),
-        ("proxy", "POST", len(_FAULT_S)),
+        ("proxy", "mutation Pay", len(_FAULT_S)),
     }
 
 

@@ -22,16 +22,11 @@ HANDLED_NOTE: Final = " (root span succeeded)"
 
 
 class Consequence(NamedTuple):
-    """The fields of a `TraceError` that depend on its request, and the note of its headline.
-
-    Attributes:
-        is_declined: Whether the trace starts with a call that counts as rejected.
-    """
+    """The fields of a `TraceError` that depend on its request, and the note of its headline."""
 
     impact: Impact
     endpoint: tuple[str, str]
     note: str = ""
-    is_declined: bool = False
 
 
 def requests_of(
@@ -72,7 +67,7 @@ def consequence_of(
     top = spans[path[-1]]
     is_call = bool(entries) and top.kind == SpanKind.CLIENT
     is_declined = is_call and by_entry[path[-1]].outcome is Outcome.REJECTED
-    if is_call and len(spans) == 1 and not is_declined:
+    if is_declined or (is_call and len(spans) == 1):
         return Consequence("job", _endpoint(top))
     if not entries:
         # The jobs of a worker lack their parent while the span of its process is open.
@@ -100,7 +95,7 @@ def consequence_of(
             if span.status == StatusCode.ERROR:
                 return Consequence("job", _endpoint(span))
             return Consequence("handled", _endpoint(span), note)
-    return Consequence("handled", endpoint, note, is_declined)
+    return Consequence("handled", endpoint, note)
 
 
 def _endpoint(span: SpanOutline) -> tuple[str, str]:

@@ -258,7 +258,7 @@ class ErrorDiagnoser:
         if row is None:
             raise TraceNotFoundError("No traces found")
         span = row.span
-        impact, endpoint, note, is_declined = found.consequence
+        impact, endpoint, note = found.consequence
         service, headline = origin.service, f"Error origin{note} in {origin.service}"
         attributes = dict(span.attributes)
         caller, has_orphans = "", False
@@ -304,7 +304,6 @@ class ErrorDiagnoser:
         needs_callers = is_call and not (caller or root.frames)
         callers = await _callers(row, root, load) if needs_callers else root.frames
         named = _with_peer_name(_with_error_type(result, span, root), row)
-        is_only_status = status.fault is Fault.CALLER and (is_call or not exception)
         return TraceError(
             named,
             caller,
@@ -316,7 +315,7 @@ class ErrorDiagnoser:
             program,
             callers or logging_frames(exception),
             found.outer,
-            (is_declined and is_only_status) or await is_rejection(found, row, load),
+            await is_rejection(found, row, load),
             unnamed=None if named == result else result,
         )
 

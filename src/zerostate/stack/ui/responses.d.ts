@@ -316,7 +316,7 @@ export interface DurationHistory extends TimeRange, Figures {
   /** metrics of all spans; only for a service with neither requests nor jobs */
   background?: Figures;
   healthChecks?: Figures;
-  /** metrics of its WebSockets and other [long streams](requests.md#sessions) that have ended, which the other figures omit */
+  /** metrics of its [WebSockets](requests.md#sessions) that have ended, which the other figures omit */
   sessions?: Figures;
   condition?: string;
   failedCondition?: string;
@@ -1403,7 +1403,7 @@ export interface ServiceRow extends Figures {
   /** metrics of all spans; only for a service with neither requests nor jobs */
   background?: Figures;
   healthChecks?: Figures;
-  /** metrics of its WebSockets and other [long streams](requests.md#sessions) that have ended, which the other figures omit */
+  /** metrics of its [WebSockets](requests.md#sessions) that have ended, which the other figures omit */
   sessions?: Figures;
   /** the part of its requests that [a proxy](requests.md#behind-a-proxy) in the same environment counts too; subtract it from a total of several services */
   forwarded?: RedMetrics;

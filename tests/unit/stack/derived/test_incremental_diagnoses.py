@@ -384,7 +384,7 @@ def test_diagnosis_that_races_with_a_deletion_is_not_reused(tmp_path, monkeypatc
 def test_count_is_not_exact_if_its_shape_has_undiagnosed_traces(monkeypatch):
     monkeypatch.setattr(error_search, "MAX_EXACT_TRACES", 0)
     # The failed spans are alike, but the calls reached different services.
-    fields = {"kind": SpanKind.CLIENT, "attributes": (("http.status_code", 500),)}
+    fields = {"kind": SpanKind.CLIENT, "attributes": (("http.status_code", 404),)}
     calls = [span(n, 1, "GET", start_ms=n, error=True, **fields) for n in range(1, 7)]
     served = [span(n, 2, "GET /", parent=1, start_ms=n) for n in range(1, 7)]
     spans = batch(

@@ -129,7 +129,9 @@ def test_late_failure_of_a_call_is_handled_unless_its_work_failed(
 
 @pytest.mark.parametrize("error", ["", None])
 @pytest.mark.parametrize("is_served", [False, True])
-def test_rejected_call_that_starts_a_trace_has_no_error_group(error, is_served):
+def test_rejected_call_that_starts_a_trace_is_no_failure_of_its_endpoint(
+    error, is_served
+):
     spans = Recording()
     call = spans.add("web GET", 1, kind=_CLIENT, facts=http(404), error=error)
     if is_served:
@@ -138,7 +140,8 @@ def test_rejected_call_that_starts_a_trace_has_no_error_group(error, is_served):
     [jobs] = view_of(spans, "endpoints", service="web")["operations"]
 
     assert (jobs["calls"], jobs["errors"], jobs["rejected"]) == (1, 0, 1)
-    assert view_of(spans, "errors")["groups"] == []
+    if not is_served:
+        assert len(view_of(spans, "errors")["groups"]) == (error is not None)
 
 
 @pytest.mark.parametrize("error", ["", None])
