@@ -25,7 +25,7 @@ from zerostate.trace_analysis.incidents.grouping.affected import (
     path_to_entry,
 )
 from zerostate.trace_analysis.incidents.grouping.backlogs import delayed_messages
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup, consumers
+from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.grouping.groups import groups_of
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact import network_faults
@@ -35,7 +35,11 @@ from zerostate.trace_analysis.incidents.impact.losses import (
     rare_routes,
 )
 from zerostate.trace_analysis.incidents.impact.sentences import describe
-from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, label_of
+from zerostate.trace_analysis.incidents.impact.symptoms import (
+    Symptom,
+    consumers,
+    label_of,
+)
 from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.saturation import Meters

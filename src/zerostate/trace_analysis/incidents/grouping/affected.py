@@ -140,7 +140,7 @@ class ImpactCounter:
         ]
         is_affected &= (is_own | ~np.isin(self._owners, siblings))[users.entries]
         is_affected &= ~(users.is_uncertain & self._is_new)[users.entries]
-        is_uncertain = (is_affected & users.is_uncertain).any()
+        is_uncertain = (is_affected & (users.is_uncertain | users.is_ambiguous)).any()
         is_affected &= ~rows["is_background"]
         if all(each.is_minor for each in fault.symptoms):
             # A mild delay makes nothing fail.

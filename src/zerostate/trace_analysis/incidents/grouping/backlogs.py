@@ -6,9 +6,10 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup, consumers
+from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact.losses import Loss
+from zerostate.trace_analysis.incidents.impact.symptoms import consumers
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import MAX_VALUES, Confinement
 from zerostate.trace_analysis.incidents.measure.scales import WAIT

@@ -7,7 +7,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.grouping.backlogs import workers_of
 from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
-from zerostate.trace_analysis.incidents.impact.losses import is_similar
+from zerostate.trace_analysis.incidents.impact.losses import Loss, is_similar
 from zerostate.trace_analysis.incidents.impact.network_faults import (
     is_of_network,
     is_stall,
@@ -35,6 +35,7 @@ def attach_consequences(
     timeline: Timeline, groups: Sequence[FaultGroup]
 ) -> list[FaultGroup]:
     """Nest each group of affected requests under the one that caused it, and return the root causes."""
+    groups = [part for each in groups for part in _divided(timeline, each, groups)]
     callers = defaultdict(set)
     for series in timeline.series:
         if series.signal is Signal.TRANSIT:
@@ -55,11 +56,11 @@ def attach_consequences(
             cause is each for each in group.with_explained()
         ):
             return False
-        if group.start_s >= start_s - ONSET_S - _uncertainty_s(group) and _explains(
-            timeline, cause, group, waiting[id(cause)]
-        ):
-            return True
-        return cause.is_backlog and _accompanies_backlog(timeline, cause, group)
+        is_later = group.start_s >= start_s - ONSET_S - _uncertainty_s(group)
+        return not _unrelated_routes(timeline, cause, group) and (
+            (is_later and _explains(timeline, cause, group, waiting[id(cause)]))
+            or (cause.is_backlog and _accompanies_backlog(timeline, cause, group))
+        )
 
     tops = []
     for group in sorted(groups, key=lambda each: -each.start_s):
@@ -71,6 +72,52 @@ def attach_consequences(
         else:
             tops.append(group)
     return tops
+
+
+def _divided(
+    timeline: Timeline, group: FaultGroup, others: Sequence[FaultGroup]
+) -> list[FaultGroup]:
+    """Separate the slow routes that no backlog explains from those that may wait for jobs."""
+    codes = {code for e in others for code in _unrelated_routes(timeline, e, group)}
+    apart = [e for e in group.suspects if timeline.own(e.symptom.code) in codes]
+    rest = [e for e in group.suspects if timeline.own(e.symptom.code) not in codes]
+    if not (apart and rest):
+        return [group]
+    return [FaultGroup(each, group.periods) for each in (apart, rest)]
+
+
+def _unrelated_routes(
+    timeline: Timeline, backlog: FaultGroup, group: FaultGroup
+) -> set[int]:
+    """Return the operations in `group` that stall during a backlog, but not because of it."""
+    if not backlog.is_backlog or group.is_backlog or not group.loss.is_delay:
+        return set()
+    workers, routes = workers_of(timeline, backlog.loss), defaultdict(list)
+    for each in group.symptoms:
+        # Requests that wait for jobs may use up the threads and connections of any route.
+        is_queueing = each.series.signal in (Signal.TRANSIT, Signal.CONNECTION)
+        if not (is_queueing or each.series.service in workers):
+            routes[timeline.own(each.code)].append(each)
+    return {
+        code
+        for code, own in routes.items()
+        if _stalls_by_itself(timeline, backlog, Loss(own))
+    }
+
+
+@rule
+def _stalls_by_itself(timeline: Timeline, backlog: FaultGroup, route: Loss) -> bool:
+    """Return whether a route stalls, although it neither sends messages nor polls for results.
+
+    One that polls is slow as soon as messages wait.
+    """
+    if route.delay_s < STALL_S or len(route.rows) < MIN_AFFECTED:
+        return False
+    senders = timeline.rows["request"][timeline.of_signal(Signal.QUEUE)]
+    has_sent = np.isin(route.rows["request"], senders)
+    return bool(has_sent.mean() < CERTAIN_SHARE) and route.begins_after(
+        timeline, backlog.start_s + ONSET_S
+    )
 
 
 def _uncertainty_s(group: FaultGroup) -> float:
@@ -217,7 +264,9 @@ def _accompanies_backlog(
     services = {each.series.service for each in group.symptoms}
     if services.isdisjoint(workers_of(timeline, backlog.loss)):
         return _waits_for_jobs(backlog, group)
-    return _catches_up(backlog, group)
+    # A harmless slowdown may span several backlogs, so its start says nothing.
+    is_harmless = group.loss.is_minor and group.loss.is_far_milder(backlog.loss)
+    return is_harmless or _catches_up(backlog, group)
 
 
 @rule

@@ -9,7 +9,6 @@ from zerostate.trace_analysis.incidents.grouping.periods import recovery_s
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, makes_more_calls
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.search.suspect import (
     PLACES,
@@ -155,9 +154,3 @@ def _weight(loss: Loss) -> float:
     """
     is_loop = loss.is_delay and makes_more_calls(loss.main.rows, loss.main.baseline)
     return loss.impact * (_CALL_OVERHEAD_RATIO if is_loop else 1)
-
-
-def consumers(timeline: Timeline, symptom: Symptom) -> list[str]:
-    """Return the services that consumed a queue's messages, during its backlog or before."""
-    origins = {*symptom.rows["callee"].tolist(), *symptom.baseline["callee"].tolist()}
-    return sorted({timeline.origins[at].service for at in origins if at >= 0})

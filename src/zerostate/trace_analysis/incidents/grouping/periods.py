@@ -24,8 +24,9 @@ from zerostate.trace_analysis.incidents.impact.network_faults import (
     faulty_parts,
     is_of_network,
 )
-from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
+from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, consumers
 from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.scales import WAIT
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
@@ -47,12 +48,19 @@ def cut_into_periods(
 ) -> Iterator[list[Symptom]]:
     """Split affected requests into stretches of time with a similar delay or error, and yield each."""
     delays, failures = list[Symptom](), list[Symptom]()
+    waits = [
+        each
+        for each in symptoms
+        if each.series.signal is Signal.QUEUE and not is_of_network(timeline, each)
+    ]
     for each in symptoms:
         if is_of_network(timeline, each):
             # The checks of a peer show directly when each of its faults ended.
             yield from ([part] for part in faulty_parts(timeline, each))
-        elif each.effect is Effect.SILENT or each.series.signal is Signal.QUEUE:
+        elif each.effect is Effect.SILENT:
             yield [each]
+        elif each.series.signal is Signal.QUEUE:
+            yield from ([part] for part in _backlogs(timeline, each, waits))
         else:
             (delays if each.effect in DELAYS else failures).append(each)
     for period in _periods(timeline, delays):
@@ -61,6 +69,50 @@ def cut_into_periods(
         if not _is_unnoticed(period[0]):
             yield period
     yield from _periods(timeline, failures)
+
+
+def _backlogs(
+    timeline: Timeline, symptom: Symptom, waits: Sequence[Symptom]
+) -> list[Symptom]:
+    """Split the late messages of a queue wherever its workers had caught up.
+
+    A rarely used queue cannot show that, so all `waits` for the same workers decide.
+    """
+    workers = set(consumers(timeline, symptom))
+    alike = [e for e in waits if e is symptom or workers & {*consumers(timeline, e)}]
+    cuts_s = _drained_s(timeline, Loss(alike))
+    numbers = np.searchsorted(cuts_s, symptom.rows["start_s"])
+    return [
+        replace(symptom, rows=symptom.rows[numbers == each])
+        for each in np.unique(numbers)
+    ]
+
+
+@rule
+def _drained_s(timeline: Timeline, waits: Loss) -> list[float]:
+    """Return the times at which a backlog had been worked off, before another arose.
+
+    No message waited for a while after them, and a new one was consumed promptly.
+    """
+    late = waits.rows
+    prompt_s = np.concatenate(
+        [
+            rows["start_s"][rows["time_s"] < WAIT.limit(each.usual_s)]
+            for each in {e.code: e for e in waits.symptoms}.values()
+            for rows in [timeline.during(each.code, waits.start_s, waits.end_s)]
+        ]
+    )
+    # A fault that spares most messages has such pauses by chance.
+    if len(prompt_s) > len(late):
+        return []
+    ends_s = np.maximum.accumulate(late["start_s"] + late["time_s"])
+    found, first = [], 0
+    for at in np.flatnonzero(late["start_s"][1:] > ends_s[:-1] + QUIET_S) + 1:
+        is_between = (prompt_s > ends_s[at - 1]) & (prompt_s < late["start_s"][at])
+        if is_between.any() and min(at - first, len(late) - at) >= MIN_AFFECTED:
+            found.append(float(ends_s[at - 1]))
+            first = at
+    return found
 
 
 @rule

@@ -395,3 +395,9 @@ def fails_with(timeline: Timeline, symptom: Symptom, pattern: str) -> bool:
         if re.search(pattern, timeline.labels[code].error)
     )
     return symptom.effect is Effect.FAILING and 2 * matches > len(symptom.rows)
+
+
+def consumers(timeline: Timeline, symptom: Symptom) -> list[str]:
+    """Return the services that consumed a queue's messages, during its backlog or before."""
+    origins = {*symptom.rows["callee"].tolist(), *symptom.baseline["callee"].tolist()}
+    return sorted({timeline.origins[at].service for at in origins if at >= 0})

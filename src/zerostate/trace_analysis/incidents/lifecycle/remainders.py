@@ -202,7 +202,11 @@ def _outages_of_callees(
     """Yield the periods of the callees' outages that began when a service started logging errors."""
     own = change.track.series
     for each in incidents:
-        if abs(each.start_s - change.start_s) <= thresholds.ONSET_S and (
+        # Logs are complete, whereas a sample misses the first failures.
+        gaps_s = [e.usual_gap_s for e in each.changes if e.is_sampled]
+        unseen_s = min(AFTERMATH_S, thresholds.MIN_GAP_RATIO * min(gaps_s, default=0))
+        lag_s = each.start_s - change.start_s
+        if -thresholds.ONSET_S <= lag_s <= thresholds.ONSET_S + unseen_s and (
             each.main.environment,
             each.main.effect,
         ) == (own.environment, Effect.FAILING):

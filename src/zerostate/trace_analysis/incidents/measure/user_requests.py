@@ -14,6 +14,12 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 from zerostate.trace_analysis.reading.columns.arrays import encode, largest_of
 from zerostate.trace_analysis.reading.columns.spans import Array, find, roots, span_keys
 
+_MIN_BACKOFF_S: Final = 0.1
+"""A worker takes the next message of a batch sooner than this."""
+
+_MAX_RETRIES: Final = 25
+"""The default of Sidekiq, which is the highest among the common job systems."""
+
 
 @final
 class UserRequests:
@@ -22,12 +28,13 @@ class UserRequests:
     Each array has one element per request of the timeline.
 
     Attributes:
-        rows: Its row of `Signal.OWN`.
+        rows: Its row of `Signal.OWN`. A job whose retry is still to come has not failed.
         is_job: Whether it consumes a message.
         callers: The index of the request that waits for it, or of the attempt that
             repeats it, or else its own.
         entries: The index of the user's request to which it belongs.
         is_uncertain: Whether it only stands in for an entry point that recorded no span.
+        is_ambiguous: Whether it is a job that may repeat another, or whose outcome is open.
     """
 
     def __init__(self, timeline: Timeline) -> None:
@@ -36,8 +43,13 @@ class UserRequests:
         self._index = np.arange(len(self.rows))
         self._ends_s = self.rows["request_start_s"] + self.rows["request_time_s"]
         self._receipts = timeline.rows.take(timeline.of_signal(Signal.RECEIPT))
+        self._sent = timeline.rows.take(timeline.of_signal(Signal.QUEUE))
         self.is_job: Final = np.isin(self.rows["request"], self._receipts["request"])
         self.callers: Final = self._recorded_callers()
+        pending = self._pending_retries()
+        self.rows["request_failed"][pending] = False
+        *_, unclear = self._redeliveries
+        self.is_ambiguous: Final = np.isin(self._index, np.append(pending, unclear))
         is_inner = self._bridge_lost_spans()
         self.is_uncertain: Final = is_inner & (self.callers == self._index)
         self.entries: Final = roots(self.callers)
@@ -107,28 +119,61 @@ class UserRequests:
 
         Either the message is delivered again, or the attempt sends it anew.
         """
-        rows, timeline = self.rows, self._timeline
-        sent = timeline.rows["span"][timeline.of_signal(Signal.QUEUE)]
-        receipts = self._receipts[np.isin(self._receipts["span"], sent)]
-        receipts = receipts[
-            np.lexsort([receipts[e] for e in ("start_s", "series", "span")])
-        ]
-        at = find(rows["request"], receipts["request"])
-        is_pair = (receipts["span"][1:] == receipts["span"][:-1]) & (at[1:] != at[:-1])
-        is_pair &= (at[1:] >= 0) & (at[:-1] >= 0)
-        earlier, later = at[:-1][is_pair], at[1:][is_pair]
-        # If a success is followed too, each sending span stands for several messages.
-        is_alike = rows["series"][earlier] == rows["series"][later]
-        batches = rows["series"][earlier[is_alike & ~rows["request_failed"][earlier]]]
-        is_single = np.bincount(batches, minlength=len(timeline.series)) < MIN_AFFECTED
-        is_repeated = is_single[rows["series"][earlier]]
+        rows = self.rows
+        earlier, later, _ = self._redeliveries
         resent = np.flatnonzero(self.is_job & (senders >= 0))
-        earlier = np.append(earlier[is_repeated], senders[resent])
-        later = np.append(later[is_repeated], resent)
+        earlier, later = np.append(earlier, senders[resent]), np.append(later, resent)
         is_retry = rows["request_failed"][earlier] & self.is_job[earlier]
         is_retry &= rows["series"][earlier] == rows["series"][later]
         is_retry &= rows["request_start_s"][earlier] < rows["request_start_s"][later]
         return earlier[is_retry], later[is_retry]
+
+    @cached_property
+    def _redeliveries(self) -> tuple[Array, Array, Array]:
+        """The indices of jobs whose message came again, of their successors, and of unclear jobs.
+
+        One span may also send many messages. Its jobs are attempts only if they are few,
+        and each follows a failure after a backoff. They certainly are not if they overlap
+        or follow a success.
+        """
+        rows = self.rows
+        receipts = self._receipts[np.isin(self._receipts["span"], self._sent["span"])]
+        receipts = receipts[
+            np.lexsort([receipts[e] for e in ("start_s", "series", "span")])
+        ]
+        at = find(rows["request"], receipts["request"])
+        at, messages = at[at >= 0], receipts["span"][at >= 0]
+        series = rows["series"][at]
+        is_same = (messages[1:] == messages[:-1]) & (series[1:] == series[:-1])
+        is_pair = is_same & (at[1:] != at[:-1])
+        earlier, later = at[:-1][is_pair], at[1:][is_pair]
+        runs, series = np.cumsum(~is_same)[is_pair], rows["series"][earlier]
+        pauses_s = rows["request_start_s"][later] - self._ends_s[earlier]
+        has_succeeded = ~rows["request_failed"][earlier]
+        is_batch = np.isin(runs, runs[has_succeeded | (pauses_s < 0)])
+        # An operation that often gets batches also gets some that fail entirely.
+        is_batch |= np.bincount(series, has_succeeded)[series] >= MIN_AFFECTED
+        is_unclear = np.isin(runs, runs[pauses_s < _MIN_BACKOFF_S])
+        is_unclear |= np.bincount(runs)[runs] > _MAX_RETRIES
+        is_retry = ~(is_batch | is_unclear)
+        return earlier[is_retry], later[is_retry], later[is_unclear & ~is_batch]
+
+    def _pending_retries(self) -> Array:
+        """Return the indices of failed attempts that sent their message anew, to run later.
+
+        Such a message has the queue and the name of the consumed one, and no consumer yet.
+        """
+        timeline, sent, receipts = self._timeline, self._sent, self._receipts
+        queues = encode((each.subsystem for each in timeline.series), {})
+        names = encode((each.text for each in timeline.labels), {})
+        is_waiting = sent["request_failed"] & ~np.isin(sent["span"], receipts["span"])
+        waiting = sent[is_waiting & np.isin(sent["request"], receipts["request"])]
+        keys = receipts["span"][find(receipts["request"], waiting["request"])]
+        at = find(sent["span"], keys)
+        waiting, consumed = waiting[at >= 0], sent[at[at >= 0]]
+        is_same = queues[waiting["series"]] == queues[consumed["series"]]
+        is_same &= names[waiting["label"]] == names[consumed["label"]]
+        return self.find(waiting["request"][is_same])
 
     def _bridge_lost_spans(self) -> Array:
         """Attach requests whose calling span was lost to the entry point of their trace.

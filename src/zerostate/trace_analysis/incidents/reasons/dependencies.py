@@ -3,6 +3,7 @@
 import re
 from collections import Counter, defaultdict
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import Final
 
 from zerostate.trace_analysis.error_groups.fingerprint import root_cause
@@ -17,6 +18,7 @@ from zerostate.trace_analysis.incidents.reasons.exceptions import (
 )
 from zerostate.trace_analysis.incidents.search.infrastructure import (
     BROKER,
+    CONNECTION_ERRORS,
     UNREACHABLE_ERRORS,
 )
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
@@ -35,6 +37,12 @@ _TRANSPORTS: Final = re.compile(
     r"|(?:node_modules/|-packages/|/gems/)(?:(?:io)?redis|connection_pool)\b"
 )
 """Matches the frames through which a broker's client reaches the network."""
+
+_SOCKETS: Final = re.compile(
+    r"/(?:socket|ssl|selectors)\.(?:py|rb)\b|^node:(?:net|tls)\b"
+    r"| (?:java\.net|sun\.nio\.ch|System\.Net)\.|/(?:io)?redis\b"
+)
+"""Matches those of `_TRANSPORTS` that wait for the network, unlike a timer or a lock."""
 
 
 @rule
@@ -141,19 +149,22 @@ def _raiser(exceptions: Sequence[Sequence[str]]) -> str:
 def _broker_client(error: str, exceptions: Sequence[Sequence[str]]) -> str:
     """Return the client library that failed to reach a broker in most failures, or ''.
 
-    Only the innermost frames count, because such a library also calls every job.
+    Only the innermost frames count, because such a library also calls every job. It
+    also limits the time of jobs, so a timeout counts only if it came from the network.
     """
     if not re.search(UNREACHABLE_ERRORS, error):
         return ""
+    is_connection_error = bool(re.search(CONNECTION_ERRORS, error))
     clients = Counter[str]()
     for stack_trace, count in Counter(each[-1] for each in exceptions).items():
-        frames = (
+        frames = [
             f"{frame.path} {frame.function}".replace("\\", "/")
             for thrown in parse_stack_trace(stack_trace)
             for frame in thrown.frames
-        )
-        raiser = next((each for each in frames if not _TRANSPORTS.search(each)), "")
-        if match := _BROKER_CLIENTS.search(raiser):
+        ]
+        inner = list(takewhile(_TRANSPORTS.search, frames))
+        match = _BROKER_CLIENTS.search(next(iter(frames[len(inner) :]), ""))
+        if match and (is_connection_error or any(map(_SOCKETS.search, inner))):
             clients[match["package"] or match["namespace"]] += count
     is_majority = 2 * clients.total() > len(exceptions)
     return clients.most_common(1)[0][0] if is_majority else ""

@@ -36,11 +36,14 @@ NAME_RESOLUTION: Final = "name resolution"
 BROKER: Final = "message broker"
 """Its name as a cause. The spans of messages are named after their queue, not their server."""
 
-UNREACHABLE_ERRORS: Final = (
-    r"(?i)connect|ECONN|broken pipe|timed? ?out|unreachable|unavailable|not available"
+CONNECTION_ERRORS: Final = (
+    r"(?i)connect|ECONN|ETIMEDOUT|broken pipe|unreachable|unavailable|not available"
     r"|no ?brokers|transport failure"
 )
 """Matches the errors of a client that cannot reach its server, whatever it sends."""
+
+UNREACHABLE_ERRORS: Final = rf"{CONNECTION_ERRORS}|timed? ?out"
+"""Also matches timeouts, which prove the same only if they occur in a call to that server."""
 
 
 _MIN_MISS_RISE: Final = 0.3

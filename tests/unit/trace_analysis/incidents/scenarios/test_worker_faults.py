@@ -6,7 +6,7 @@ import pytest
 
 from kit.stack.incidents import body_of, causes, mechanism, seconds, watched
 from kit.stack.reasons import call, examine, thrown
-from kit.stack.recording import MYSQL, Recording
+from kit.stack.recording import MYSQL, Recording, records
 from zerostate.stack.otlp import Link, SpanKind
 
 _QUEUES = ("carts", "exports", "mails")
@@ -114,6 +114,51 @@ def test_messages_of_one_batch_are_no_attempts_of_one_job():
     assert _only(spans)["failedRequests"] == 120
 
 
+@pytest.mark.parametrize(
+    ("count", "interval_s", "time_s", "expected"),
+    [
+        (8, 4, 0.05, "12 of "),
+        (8, 0.5, 1, "96 of "),
+        (8, 1, 0.99, "About 96 jobs failed"),
+        (30, 0.3, 0.05, "About 360 jobs failed"),
+    ],
+    ids=["backoff", "overlapping", "back to back", "too many"],
+)
+def test_failed_jobs_of_one_sending_span_are_joined_only_if_they_look_like_attempts(
+    count, interval_s, time_s, expected
+):
+    spans = _Jobs()
+    for at_s in _TIMES:
+        spans.run(spans.send(at_s), at_s + 0.01)
+    for at_s in _FAULT[::10]:
+        message = spans.send(at_s + 1)
+        for number in range(count):
+            spans.run(message, at_s + 1.01 + number * interval_s, time_s, error="boom")
+
+    assert _only(spans)["summary"].startswith(expected)
+
+
+@pytest.mark.parametrize(
+    ("name", "queue", "failed"),
+    [("send", "carts", 0), ("send", "mails", 60), ("notify", "carts", 60)],
+)
+def test_attempt_that_sent_its_message_anew_is_not_final(name, queue, failed):
+    spans = _Jobs()
+    for at_s in _TIMES:
+        error = "boom" if at_s in _FAULT else None
+        job = spans.run(spans.send(at_s), at_s + 0.01, error=error)
+        if error:
+            facts = {"messaging.system": "x", "messaging.destination.name": queue}
+            fields = {"kind": SpanKind.PRODUCER, "parent": job, "facts": facts}
+            fields["resource"] = {"service.instance.id": "a"}
+            spans.add(f"worker {name}", at_s + 0.02, **fields)
+
+    incident = _only(spans)
+
+    assert (incident["affectedRequests"], incident["failedRequests"]) == (60, failed)
+    assert incident["summary"].startswith("About") is (failed == 0)
+
+
 @_TRACINGS
 def test_stopped_workers_are_one_incident_for_all_their_queues(options):
     incident = _only(_stop(**options))
@@ -169,6 +214,80 @@ def test_stop_counts_only_failures_of_requests_that_waited(time_s, expected):
     [stop] = (e for e in spans.incidents(1_000) if mechanism(e) == "stopped")
 
     assert stop["summary"].startswith(expected)
+
+
+@pytest.mark.parametrize("sender_s", [0.02, 30], ids=["alone", "beside senders"])
+@pytest.mark.parametrize(
+    ("start_s", "expected"),
+    [(330, ["worker", "web"]), (302, ["worker"])],
+    ids=["later", "polling"],
+)
+def test_route_that_sends_nothing_belongs_to_a_stop_only_from_its_start(
+    start_s, expected, sender_s
+):
+    spans = _stop(send=lambda at_s: {"time_s": sender_s if at_s in _FAULT else 0.02})
+    for at_s in range(700):
+        spans.add("web GET /search", at_s, 8 if start_s <= at_s < 440 else 0.02)
+
+    found = spans.incidents(1_000)
+
+    assert [causes(each)[0] for each in found] == expected
+    assert all("GET /search spent 8 s" in each["summary"] for each in found[1:])
+
+
+def test_senders_that_are_far_slower_than_their_messages_do_not_wait_for_them():
+    spans = _Jobs()
+    for at_s in _TIMES:
+        message = spans.send(at_s, time_s=30 if at_s in _FAULT[40:] else 0.02)
+        spans.run(message, at_s + 0.01 + 6 * (at_s in _FAULT))
+
+    assert [causes(each)[0] for each in spans.incidents(1_000)] == ["carts", "web"]
+
+
+def test_backlogs_of_the_same_workers_at_different_times_are_separate():
+    spans = _Jobs()
+    for at_s in _TIMES:
+        for queue, late in (("carts", range(300, 360)), ("mails", range(400, 460))):
+            spans.run(spans.send(at_s, queue), at_s + 0.01 + 10 * (at_s in late))
+
+    assert [causes(each)[0] for each in spans.incidents(1_000)] == ["carts", "mails"]
+
+
+def _stop_and_backlog(slow_s=0.5):
+    """Return a sample in which only one prompt message separates two faults."""
+    spans = _Jobs(weight=4)
+    for at_s in (*range(0, 430, 5), 460, *range(500, 900, 5)):
+        begin_s = at_s + 0.01 + 20 * (500 <= at_s < 600)
+        if at_s in range(300, 430):
+            begin_s = 420 + (at_s - 300) / 10
+        is_slow = at_s in range(400, 600)
+        spans.run(spans.send(at_s), begin_s, slow_s if is_slow else 0.5)
+    return spans
+
+
+def test_backlog_ends_once_it_has_drained_although_a_sample_shows_no_recovery():
+    found = _stop_and_backlog().incidents(1_000)
+
+    assert [(e["title"], seconds(e["startTimeUnixNano"])) for e in found] == [
+        ("worker was stopped", 300),
+        ("The queue carts was backed up", 500),
+    ]
+
+
+def test_harmless_slowdown_of_workers_across_two_backlogs_is_no_further_incident():
+    assert len(_stop_and_backlog(slow_s=1.4).incidents(1_000)) == 2
+
+
+@pytest.mark.parametrize(("weight", "count"), [(4, 1), (1, 2)])
+def test_logs_of_a_sender_may_precede_the_sampled_failures_of_its_jobs(weight, count):
+    spans = _Jobs(weight=weight)
+    for at_s in range(0, 700, 5):
+        error = "boom" if at_s in _FAULT else None
+        spans.run(spans.send(at_s), at_s + 0.01, error=error)
+
+    logs = records("job {} has failed", range(275, 420))
+
+    assert len(spans.incidents(1_000, logs=[logs])) == count
 
 
 def test_workers_that_are_slow_while_they_catch_up_are_no_further_incident():
@@ -279,21 +398,29 @@ def test_messages_that_cannot_reach_any_queue_are_an_outage_of_the_broker(
     assert sorted(causes(each)[:1] for each in spans.incidents(1_000)) == expected
 
 
+_REFUSED = "ConnectionRefusedError: [Errno 111] Connection refused"
+_TIMEOUT = "TimeoutError: timed out"
+
+
 @pytest.mark.parametrize(
-    ("packages", "cause"),
+    ("error", "packages", "module", "cause"),
     [
-        (("app", "kombu", "amqp"), "message broker"),
-        (("app", "rq", "redis"), "message broker"),
-        (("rq", "app", "redis"), "web"),
-        (("pika", "app", "urllib3"), "web"),
+        (_REFUSED, ("app", "kombu", "amqp"), "socket", "message broker"),
+        (_REFUSED, ("app", "rq", "redis"), "socket", "message broker"),
+        (_REFUSED, ("app", "kombu"), "contextlib", "message broker"),
+        (_REFUSED, ("rq", "app", "redis"), "socket", "web"),
+        (_REFUSED, ("pika", "app", "urllib3"), "socket", "web"),
+        (_TIMEOUT, ("app", "amqp"), "socket", "message broker"),
+        (_TIMEOUT, ("app", "rq", "redis"), "contextlib", "message broker"),
+        (_TIMEOUT, ("rq", "app", "rq"), "threading", "web"),
+        ("TypeError: bytes are required", ("app", "amqp"), "socket", "web"),
     ],
 )
-def test_broker_is_blamed_if_its_client_raised_the_error(packages, cause):
-    error = "ConnectionRefusedError: [Errno 111] Connection refused"
+def test_broker_is_blamed_if_its_client_cannot_reach_it(error, packages, module, cause):
     paths = [f"/venv/lib/python3.11/site-packages/{each}/main.py" for each in packages]
     frames = "".join(
         f'  File "{path}", line 7, in run\n    run()\n'
-        for path in (*paths, "/usr/lib/python3.11/socket.py")
+        for path in (*paths, f"/usr/lib/python3.11/{module}.py")
     )
     event = thrown(
         *error.split(": "), f"Traceback (most recent call last):\n{frames}{error}"
