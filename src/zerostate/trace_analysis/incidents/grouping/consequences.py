@@ -77,8 +77,14 @@ def attach_consequences(
 def _divided(
     timeline: Timeline, group: FaultGroup, others: Sequence[FaultGroup]
 ) -> list[FaultGroup]:
-    """Separate the slow routes that no backlog explains from those that may wait for jobs."""
-    codes = {code for e in others for code in _unrelated_routes(timeline, e, group)}
+    """Separate a sender's routes that no backlog explains from those that wait for jobs."""
+    codes = {
+        code
+        for other in others
+        if abs(group.start_s - other.start_s) <= AFTERMATH_S
+        and any(each.series.service == group.server for each in other.symptoms)
+        for code in _unrelated_routes(timeline, other, group)
+    }
     apart = [e for e in group.suspects if timeline.own(e.symptom.code) in codes]
     rest = [e for e in group.suspects if timeline.own(e.symptom.code) not in codes]
     if not (apart and rest):
