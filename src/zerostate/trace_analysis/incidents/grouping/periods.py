@@ -111,7 +111,7 @@ def _drained_s(timeline: Timeline, waits: Loss) -> list[float]:
         is_between = (prompt_s > ends_s[at - 1]) & (prompt_s < late["start_s"][at])
         if is_between.any() and min(at - first, len(late) - at) >= MIN_AFFECTED:
             found.append(float(ends_s[at - 1]))
-            first = at
+            first = int(at)
     return found
 
 
