@@ -90,6 +90,11 @@ def combined(main: Episode, other: Episode) -> Episode:
             failed_traces=max(known.failed_traces, each.failed_traces, key=len),
         )
     entries = [each for each in operations.values() if each.is_entry]
+    if main.is_backlog:
+        # It counts messages, whereas its operations include the requests that waited.
+        entries = []
+        if not other.is_backlog:
+            other = replace(other, requests=0, failed_requests=0)
     failures, delays = np.add(main.abnormal, other.abnormal).tolist()
     return replace(
         main,
