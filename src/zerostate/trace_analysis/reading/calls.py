@@ -40,6 +40,9 @@ class CallKind(Enum):
     CONNECTION = auto()
     """Opening a connection, or waiting for one from a pool."""
 
+    CHECK = auto()
+    """A pool's check of a connection, which is a round trip without a statement."""
+
     ROWS = auto()
     """Iterating over the result of the preceding statement."""
 
@@ -124,7 +127,7 @@ def call_of(
     if is_client and name == keys.HELD_CONNECTION:
         return Call(CallKind.CONNECTION, name)
     if scope in keys.PARSING_SCOPES and _is_empty_statement(name, attributes):
-        return Call(CallKind.CONNECTION, name)
+        return Call(CallKind.CHECK, name)
     if _CONNECTION.match(name):
         # The name is too common to suffice on any other span.
         is_known = name.lower().partition(" ")[0] != "connect"

@@ -119,6 +119,7 @@ def may_poll(call: Call) -> bool:
     return call.is_blocking or call.kind in (
         CallKind.QUERY,
         CallKind.CONNECTION,
+        CallKind.CHECK,
         CallKind.ROWS,
         CallKind.MESSAGING,
     )

@@ -53,7 +53,10 @@ def subject_of(call: Call) -> Subject | None:
 
     That is true of polling, and of opening and setting up pooled connections.
     """
-    if call.kind in (CallKind.CONNECTION, CallKind.ROWS) or call.is_blocking:
+    if (
+        call.kind in (CallKind.CONNECTION, CallKind.CHECK, CallKind.ROWS)
+        or call.is_blocking
+    ):
         return None
     text = stable_text(call.template)
     if call.kind is CallKind.HTTP:

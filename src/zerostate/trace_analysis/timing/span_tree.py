@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import final
+from typing import Final, final
 
 from zerostate.trace_analysis.reading.call_peers import Peer
 from zerostate.trace_analysis.reading.calls import (
@@ -25,6 +25,8 @@ from zerostate.trace_analysis.timing.critical_path import (
     time_on_path,
 )
 
+_STEPS: Final = (CallKind.MODEL, CallKind.TOOL, CallKind.CONNECTION, CallKind.CHECK)
+
 
 @final
 class SpanTree:
@@ -36,7 +38,7 @@ class SpanTree:
         calls: The outgoing calls, by start time. Where an ORM and its driver both record
             a call, only the outer span counts.
         duplicates: The sibling in `calls` that each of the other spans of a call repeats.
-        steps: The calls of models and tools and the waits for connections, by start time.
+        steps: The calls of models and tools and the waits for and checks of connections, by start time.
             Unlike `calls`, they may be nested in calls and contain them.
     """
 
@@ -88,7 +90,7 @@ class SpanTree:
                 or index in self._preparations
             ):
                 continue
-            if call.kind in (CallKind.MODEL, CallKind.TOOL, CallKind.CONNECTION):
+            if call.kind in _STEPS:
                 steps[index] = call
             elif outer is None or (
                 outer not in calls or calls[outer].kind is CallKind.UNKNOWN
