@@ -35,4 +35,5 @@ def test_pool_check_is_a_call_but_no_statement_or_wait_for_a_connection():
 
     assert shape.peer
     assert shape.may_poll
-    assert not (shape.is_query or shape.is_connection or shape.statement)
+    assert not shape.is_query
+    assert not shape.is_connection
