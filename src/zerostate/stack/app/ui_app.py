@@ -85,7 +85,9 @@ def ui_app(
                 running=running,
                 analyses=analyses,
             ),
-            *tempo_routes(reader),
+            *tempo_routes(
+                reader, rates=analyses.data.sources.rates if analyses else None
+            ),
             *ui_routes(),
         ],
         exception_handlers={404: _not_found, 405: _not_allowed},

@@ -63,6 +63,15 @@ class InferredRates:
         changes = {n for e in self._sampled.values() for n in e.weight_changes()}
         return sorted(each for each in changes if each in minutes[1:])
 
+    def has_sampling(self, minutes: range) -> bool:
+        """Return whether any service has an inferred rate in a range of minutes."""
+        return any(
+            history.rate_at(minute)
+            for history in self._sampled.values()
+            for minute in (minutes.start, *history.starts)
+            if minute in minutes
+        )
+
     def weights(
         self, services: Iterable[Service], codes: Array, traces: Array
     ) -> Array:

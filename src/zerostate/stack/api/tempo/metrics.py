@@ -17,7 +17,9 @@ from zerostate.stack.api.tempo.exemplars import exemplars, find_exemplar_traces
 from zerostate.stack.api.tempo.params import parse_metrics, step_ns
 from zerostate.stack.api.tempo.values import JsonDict, label, timestamp_ms
 from zerostate.stack.api.time_range import parse_tempo_time_ns, range_ns
+from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery, Trace
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.traceql.syntax import (
     Metrics,
@@ -30,15 +32,21 @@ MAX_POINTS: Final = 1_000_000
 """Maximum points per response, about 50 MB of JSON. Further series are dropped."""
 
 _TIMED_OUT: Final = "query timed out; the earliest steps are missing"
+_UNRECORDED_SAMPLING: Final = (
+    "some services sample without recording the rate; their spans are not extrapolated"
+)
 
 
 @final
 class MetricsApi:
     """``/api/metrics/query_range``, and ``/api/metrics/query`` for a single value."""
 
-    def __init__(self, reader: Reader, clock: Clock) -> None:
+    def __init__(
+        self, reader: Reader, clock: Clock, rates: InferredRates | None = None
+    ) -> None:
         self._reader = reader
         self._clock = clock
+        self._rates = rates
 
     def routes(self) -> list[BaseRoute]:
         return [
@@ -103,6 +111,9 @@ class MetricsApi:
                 parse_int(*param, 0, MAX_TIME_NS) or max_series, max_series
             )
         warnings = [_TIMED_OUT] if page.is_partial else []
+        minutes = range(query.start_ns // MINUTE_NS, -(-query.end_ns // MINUTE_NS))
+        if query.extrapolate and self._rates and self._rates.has_sampling(minutes):
+            warnings.append(_UNRECORDED_SAMPLING)
         if len(page.series) > max_series:
             warnings.append(
                 f"result truncated to {max_series} of {len(page.series)} series"

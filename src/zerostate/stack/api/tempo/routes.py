@@ -13,6 +13,7 @@ from zerostate.stack.api.tempo.errors import text_response
 from zerostate.stack.api.tempo.metrics import MetricsApi
 from zerostate.stack.api.tempo.search import SearchApi
 from zerostate.stack.api.tempo.traces import TracesApi
+from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.store import Reader
 from zerostate.stack.store.reader_adapter import adapt_reader
 
@@ -20,10 +21,13 @@ _TEMPO_VERSION: Final = "2.1.0"
 """Advertised version: the last without gRPC streaming, which Grafana might otherwise use."""
 
 
-def tempo_routes(reader: Reader, clock: Clock | None = None) -> list[BaseRoute]:
+def tempo_routes(
+    reader: Reader, clock: Clock | None = None, rates: InferredRates | None = None
+) -> list[BaseRoute]:
     """Return the routes under ``/tempo``.
 
-    `clock` resolves relative time ranges and defaults to the system clock.
+    `clock` resolves relative time ranges and defaults to the system clock. A query that
+    extrapolates gets a warning if `rates` has any in its range.
     """
     reader = adapt_reader(reader)
     routes = [
@@ -33,7 +37,7 @@ def tempo_routes(reader: Reader, clock: Clock | None = None) -> list[BaseRoute]:
         *TracesApi(reader).routes(),
         *SearchApi(reader).routes(),
         *AttributesApi(reader).routes(),
-        *MetricsApi(reader, clock or SystemClock()).routes(),
+        *MetricsApi(reader, clock or SystemClock(), rates).routes(),
         Route("/{rest:path}", _unknown),
     ]
     return [Mount("/tempo", routes=routes)]

@@ -7,8 +7,12 @@ import pytest
 
 from kit.stack.spans import T0_NS
 from zerostate.stack.api.tempo.params import parse_metrics
+from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.store.context import cancellation
 from zerostate.stack.store.segments import query_timeout
+from zerostate.trace_analysis.sampling.history import RateHistory
+from zerostate.trace_analysis.sampling.inference import Rate
+from zerostate.trace_analysis.sampling.samplers import Sampler
 
 T0_S = T0_NS // 10**9
 RANGE = {"start": T0_S, "end": T0_S + 120}
@@ -65,6 +69,29 @@ def test_range_query_has_one_sample_at_end_of_each_step(tempo_get):
 )
 def test_extrapolate_hint_is_parsed(hint, expected):
     assert parse_metrics({"q": f"{{ }} | rate() {hint}"})[1] is expected
+
+
+@pytest.mark.parametrize(
+    ("hint", "first_minute", "has_warning"),
+    [
+        ("with(extrapolate=true)", 1, True),
+        ("with(extrapolate=true)", -5, True),
+        ("with(extrapolate=true)", 3, False),
+        ("", 1, False),
+    ],
+)
+def test_extrapolation_warns_of_unrecorded_sampling_in_its_range(
+    getter_with_rates, hint, first_minute, has_warning
+):
+    rates = InferredRates()
+    starts = (0, T0_S // 60 + first_minute)
+    rates.publish({"web": RateHistory(starts, (None, Rate(Sampler.LOW, 0.25)))})
+
+    body = getter_with_rates(rates)(
+        "/api/metrics/query_range", q=f"{{ }} | rate() {hint}", step="60s", **RANGE
+    )
+
+    assert ("not extrapolated" in body.get("message", "")) is has_warning
 
 
 def test_unlabelled_series_is_named_after_function(tempo_get):
