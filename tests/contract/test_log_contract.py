@@ -13,7 +13,6 @@ from zerostate.stack.otlp import ValueMap
 from zerostate.stack.otlp.protobuf_encode import encode_value
 from zerostate.stack.store import DurableStore, LogQuery, TagCondition
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
-from zerostate.stack.store.model.log_severity import body_level
 from zerostate.stack.store.model.log_templates import fill_template
 from zerostate.stack.store.model.logs import LogReader
 
@@ -135,7 +134,7 @@ def test_order_of_equal_timestamps_survives_compaction_and_restart(tmp_path):
 
 
 def test_severity_filter_and_volume_fall_back_to_severity_text(with_store):
-    texts = ("Warning", "error", "CRITICAL", "Information", "verbose", "")
+    texts = ("Warning", "error", "CRITICAL", "Information", "audit", "")
     records = [text_record(text, 1, severity_text=text) for text in texts]
     records.append(text_record("numbered", 1, severity_number=5, severity_text="ERROR"))
 
@@ -254,7 +253,7 @@ def test_tags_match_fields_of_maps_and_json(with_store, other_keys):
     request = log_request(
         *structured_records(fields, 1),
         *structured_records({"order": {"id": "77", "item": {"id": 7}}}, 2),
-        text_record('{"order": {"id": 7}, "truncat', 3),
+        text_record('{"order": {"id": 7', 3),
         *[plain] * 5,
     )
     found = (
@@ -309,8 +308,8 @@ def test_severity_falls_back_to_level_of_structured_body(with_store):
         )
 
     page, errors, volume = with_store(scenario)
-    levels = [body_level(log.record) for log in page.logs]
-    assert levels == ["ERROR", "ERROR", "FATAL", "WARN", "", "", "INFO", "", "", ""]
+    levels = [log.reading.severity for log in page.logs]
+    assert levels == [17, 17, 21, 13, 0, 0, 9, 0, 5, 5]
     assert list(map(json.loads, errors)) == bodies[:3]
     assert volume == {0: {0: 3}, 2: {0: 2}, 3: {0: 1}, 4: {0: 1}, 5: {0: 2}, 6: {0: 1}}
 

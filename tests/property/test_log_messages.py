@@ -47,7 +47,7 @@ def test_message_of_any_body_is_one_short_line_of_valid_text(body):
 def test_message_of_json_is_its_field(text, key, is_escaped):
     body = json.dumps({"id": 7, key: text, "level": "warn"}, ensure_ascii=is_escaped)
 
-    assert message_of(body) == Message(text, "warn")
+    assert message_of(body) == Message(text, 13)
 
 
 @seed(3)

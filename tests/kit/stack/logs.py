@@ -13,12 +13,14 @@ def text_record(text: str, time_ns: int = 1, **fields) -> LogRecord:
     return record
 
 
-def log_request(*records: LogRecord, service: str = "shop") -> bytes:
+def log_request(*records: LogRecord, service: str = "shop", scope: str = "") -> bytes:
     """Return an export request with the records of one service."""
     request = ExportLogsServiceRequest()
     group = request.resource_logs.add()
     group.resource.attributes.add(key="service.name").value.string_value = service
-    group.scope_logs.add().log_records.extend(records)
+    scope_logs = group.scope_logs.add(log_records=records)
+    if scope:
+        scope_logs.scope.name = scope
     return request.SerializeToString()
 
 

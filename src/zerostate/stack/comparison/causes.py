@@ -9,6 +9,7 @@ from zerostate.errors import QueryDeadlineError, StoreUnavailableError
 from zerostate.stack.comparison.evidence import EvidenceReader, reason_json
 from zerostate.stack.comparison.operation_changes import Pairs
 from zerostate.stack.comparison.schemas import ComparedCause
+from zerostate.stack.otlp import ValueMap
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.selection.fitting import fitting_records
 from zerostate.stack.selection.span_set import SpanSet
@@ -18,7 +19,7 @@ from zerostate.stack.store import LogQuery, LogReader, Reader
 from zerostate.stack.store.capabilities.analysis import SpanRange, TraceSize
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.metrics.store import MetricStore
-from zerostate.stack.store.model.log_severity import is_warning_text
+from zerostate.stack.store.model.attribute_text import attribute_text
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Filter, is_span_level
 from zerostate.trace_analysis.incidents.attribution import (
@@ -162,17 +163,15 @@ async def _logs(logs: LogReader | None, times: tuple[int, int]) -> list[Log]:
     if logs is not None:
         with suppress(StoreUnavailableError, QueryDeadlineError):
             query = LogQuery(start_ns=times[0], end_ns=times[1], limit=MAX_LOGS)
-            records = (each.record for each in await fitting_records(logs, query))
             return [
                 (
-                    each.trace_id,
-                    each.span_id,
-                    each.body,
-                    each.severity >= SEVERITY_NUMBERS["WARN"]
-                    or is_warning_text(each.severity_text),
+                    log.reading.trace_id,
+                    log.reading.span_id,
+                    attribute_text(log.record.body),
+                    log.reading.severity >= SEVERITY_NUMBERS["WARN"],
                 )
-                for each in records
-                if each.span_id and isinstance(each.body, str)
+                for log in await fitting_records(logs, query)
+                if log.reading.span_id and isinstance(log.record.body, str | ValueMap)
             ]
     return []
 

@@ -178,9 +178,10 @@ class EvidenceReader:
         )
 
         def add(page: LogPage) -> None:
-            for record, origin in ((log.record, log.origin) for log in page.logs):
-                key = record.trace_id, record.span_id
-                found.setdefault(key, []).append(_values(record.attributes, origin))
+            for log in page.logs:
+                key = log.reading.trace_id, log.reading.span_id
+                values = _values(log.record.attributes, log.origin)
+                found.setdefault(key, []).append(values)
 
         with attempt(keep=False):
             page = await fitting_page(self.logs, query)

@@ -14,7 +14,6 @@ from zerostate.stack.store import LogPage, LogQuery, LogReader, StoredLog
 from zerostate.stack.store.context.result_memory import attempt
 from zerostate.stack.store.metrics.charts import is_selected
 from zerostate.stack.store.model.attribute_text import attribute_text
-from zerostate.stack.store.model.log_severity import is_warning_text
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
 from zerostate.trace_analysis.incidents.measure import selectors
@@ -188,7 +187,7 @@ def _compare(
     for key in sorted(before.counts.keys() | during.keys()):
         template, _ = key
         usual = before.counts.get(key, 0)
-        records = [log.record for log, _ in during[key]]
+        records = [log for log, _ in during[key]]
         log, message = during[key][0] if records else before.examples[key]
         attributes = dict(log.record.attributes)
         resources = {id(e.origin): e.origin.resource for e, _ in during[key]}
@@ -201,9 +200,9 @@ def _compare(
                 template=template,
                 example=message.text,
                 words=search_words(template, _body_of(log)),
-                is_warning=is_warning_text(message.level),
-                times_s=[each.time_ns / NS_PER_S for each in records],
-                traces=[int.from_bytes(each.trace_id[-8:]) for each in records],
+                is_warning=message.severity >= SEVERITY_NUMBERS["WARN"],
+                times_s=[each.record.time_ns / NS_PER_S for each in records],
+                traces=[int.from_bytes(each.reading.trace_id[-8:]) for each in records],
                 rates=(
                     len(records) / max(lengths_s[0], 1e-9),
                     usual / max(lengths_s[1], 1e-9),
@@ -214,7 +213,7 @@ def _compare(
                 is_event=bool(
                     conventions.first_text(attributes, *conventions.EVENT_REASON)
                 ),
-                scope=log.origin.scope.name,
+                scope=log.reading.logger,
                 is_partial=(later.after is not None, before.cut_ns is not None),
                 parameters=(
                     ("severity", "warn" if severity else ""),

@@ -8,15 +8,12 @@ from zerostate.stack.otlp import Attributes, ValueMap
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.selection.fitting import fitting_records
 from zerostate.stack.store import LogQuery, LogReader, StoredLog, StoredSpan
+from zerostate.stack.store.model.attribute_text import attribute_text
 from zerostate.stack.store.model.records import END_OF_TIME_NS
 from zerostate.trace_analysis.error_groups.fingerprint import LIBRARY_FILE
 from zerostate.trace_analysis.error_groups.stack_traces import Frame
 from zerostate.trace_analysis.reading.error_records import exception_of
 from zerostate.trace_analysis.reading.source_lines import frame_of
-from zerostate.trace_analysis.reading.tables.conventions import (
-    LOG_MESSAGE_FIELDS,
-    first_of,
-)
 from zerostate.trace_analysis.timing.clock_skew import MIN_SKEW_NS
 from zerostate.units import NS_PER_S
 
@@ -52,14 +49,10 @@ class ErrorRecords:
             failed.origin.service_name, span.trace_id, times_ns
         ):
             record = log.record
-            if record.trace_id == span.trace_id and record.time_ns in times_ns:
-                attributes = dict(record.attributes)
-                if isinstance(record.body, ValueMap):
-                    attributes |= dict(record.body.entries)
-                body = record.body if isinstance(record.body, str) else ""
-                return exception_of(
-                    body or first_of(attributes, LOG_MESSAGE_FIELDS), attributes
-                )
+            if log.reading.trace_id == span.trace_id and record.time_ns in times_ns:
+                is_message = isinstance(record.body, str | ValueMap)
+                body = attribute_text(record.body) if is_message else ""
+                return exception_of(body, dict(record.attributes))
         return ()
 
     async def _candidates(

@@ -118,7 +118,7 @@ class LoggedErrors:
             (
                 log
                 for log in logs
-                if log.record.span_id == listed["span_id"]
+                if log.reading.span_id == listed["span_id"]
                 and (len(logs) == 1 or _text_of(log) == listed["text"])
             ),
             None,

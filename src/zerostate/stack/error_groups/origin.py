@@ -438,7 +438,7 @@ async def _logged_exceptions(
 ) -> dict[tuple[bytes, str], Attributes]:
     query = LogQuery(trace_id=trace_id, has_exception=True, limit=MAX_LOGS)
     return {
-        (log.record.span_id, log.origin.service_name): log.record.attributes
+        (log.reading.span_id, log.origin.service_name): log.record.attributes
         for log in reversed(await fitting_records(reader, query) if reader else ())
         if exception_text(log.record.attributes)
     }

@@ -110,9 +110,9 @@ async def log_episode(logs: LogReader | None, change: Change) -> Episode:
             own += [each for each in page.logs if _series(each) == series]
             del own[_MAX_EXAMPLES:]
     examples = [
-        Example(each.record.trace_id.hex(), each.record.span_id.hex())
+        Example(each.reading.trace_id.hex(), each.reading.span_id.hex())
         for each in own
-        if each.record.span_id
+        if each.reading.span_id
     ]
     name = own[0].origin.service_name if own else ""
     reasons = logged_exception(change, list(map(exception_of, own)), name)

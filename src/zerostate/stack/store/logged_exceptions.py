@@ -76,8 +76,8 @@ def span_of(log: StoredLog) -> StoredSpan:
     """Return an instantaneous span, named after the logger, with the record as its event."""
     record = log.record
     span = Span(
-        trace_id=record.trace_id,
-        span_id=record.span_id,
+        trace_id=log.reading.trace_id,
+        span_id=log.reading.span_id,
         name=log.origin.scope.name,
         start_ns=record.time_ns,
         end_ns=record.time_ns,

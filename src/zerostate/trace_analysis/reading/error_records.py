@@ -5,15 +5,26 @@ from collections.abc import Mapping
 from typing import Final
 
 from zerostate.trace_analysis.reading.call_status import exception_type_of
-from zerostate.trace_analysis.reading.log_messages import message_of
+from zerostate.trace_analysis.reading.log_fields import (
+    SEVERITIES,
+    encodable,
+    level_of,
+    strings_at,
+)
+from zerostate.trace_analysis.reading.log_messages import (
+    body_fields,
+    message_field,
+    message_of,
+)
 from zerostate.trace_analysis.reading.tables import conventions as keys
+from zerostate.trace_analysis.reading.tables import log_conventions
 from zerostate.trace_analysis.reading.tables.conventions import first_of, first_text
 
 _RETRY: Final = re.compile(keys.RETRY_EXCEPTION, re.ASCII)
 
 
 def is_error_event(attributes: Mapping[str, object]) -> bool:
-    return first_of(attributes, keys.LOG_LEVEL_FIELDS).upper() in keys.ERROR_LEVELS
+    return level_of(attributes) >= SEVERITIES["ERROR"]
 
 
 def retried_exception(attributes: Mapping[str, object]) -> tuple[str, str] | None:
@@ -42,10 +53,14 @@ def exception_of(
 ) -> tuple[tuple[str, str], ...]:
     """Return the attributes of an exception with the message and the source line of a record."""
     _, message_key, stack_key = keys.EXCEPTION
-    message = message_of(body).text
-    error = first_of(attributes, (message_key, *keys.LOG_ERROR_FIELDS))
+    fields = body_fields(body.strip())
+    message = message_of(body or message_field(attributes)).text
+    errors = strings_at(attributes, log_conventions.ERROR_FIELDS)
+    error = encodable(first_of(attributes, (message_key,)) or next(errors, ""))
     if error not in message:
         message = f"{message}: {error}" if message else error
+    stack_trace = next(strings_at(fields, log_conventions.STACK_TRACE_FIELDS), "")
+    values = {stack_key: stack_trace, **attributes, **fields}
     copied = (stack_key, *keys.CODE_FILE, *keys.CODE_LINE, *keys.CODE_FUNCTION)
-    pairs = ((key, first_of(attributes, (key,))) for key in copied)
+    pairs = ((key, encodable(first_of(values, (key,)))) for key in copied)
     return (message_key, message), *(pair for pair in pairs if pair[1])

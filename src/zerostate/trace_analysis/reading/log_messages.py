@@ -1,14 +1,18 @@
 """The message of a log record whose body is plain text, JSON or logfmt."""
 
-import json
 import re
-from contextlib import suppress
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from zerostate.trace_analysis.reading.tables import conventions
-from zerostate.trace_analysis.reading.tables.conventions import first_text
+from zerostate.trace_analysis.reading.log_fields import (
+    encodable,
+    level_of,
+    parse_object,
+    strings_at,
+)
+from zerostate.trace_analysis.reading.tables import log_conventions as names
 
-_MAX_STRUCTURED_CHARS: Final = 20_000
+_MAX_LOGFMT_CHARS: Final = 20_000
 _MAX_MESSAGE_CHARS: Final = 300
 
 _PAIR: Final = re.compile(r'\s*([\w.@-]+)=(?:"((?:[^"\\]|\\.)*)"?|(\S*))')
@@ -16,30 +20,33 @@ _PAIR: Final = re.compile(r'\s*([\w.@-]+)=(?:"((?:[^"\\]|\\.)*)"?|(\S*))')
 
 
 class Message(NamedTuple):
-    """The first line of a message, and the level that a structured body states."""
+    """The first line of a message, and the severity number that a structured body states."""
 
     text: str
-    level: str = ""
+    severity: int = 0
 
 
 def message_of(body: str) -> Message:
     """Return the message field of a structured body, or else the body itself."""
     body = body.strip()
-    fields = _fields(body) if len(body) <= _MAX_STRUCTURED_CHARS else {}
-    text = first_text(fields, *conventions.LOG_MESSAGE_FIELDS)
-    texts = {key: value for key, value in fields.items() if isinstance(value, str)}
-    if text and (error := first_text(texts, *conventions.LOG_ERROR_FIELDS)):
+    fields = body_fields(body)
+    text = message_field(fields)
+    if text and (error := next(strings_at(fields, names.ERROR_FIELDS), "")) not in text:
         text = f"{text}: {error}"
     line = (text.strip() or body).partition("\n")[0][:_MAX_MESSAGE_CHARS].rstrip()
-    # JSON can encode unpaired surrogates, which UTF-8 cannot.
-    line = line.encode(errors="replace").decode()
-    return Message(line, first_text(texts, *conventions.LOG_LEVEL_FIELDS))
+    return Message(encodable(line), level_of(fields))
 
 
-def _fields(body: str) -> dict[str, object]:
+def message_field(fields: Mapping[str, object]) -> str:
+    return next(strings_at(fields, names.MESSAGE_FIELDS), "")
+
+
+def body_fields(body: str) -> dict[str, object]:
+    """Return the fields of a body in JSON or logfmt."""
     if body.startswith("{"):
-        with suppress(ValueError, RecursionError):
-            return dict(json.loads(body))
+        return parse_object(body)
+    if len(body) > _MAX_LOGFMT_CHARS:
+        return {}
     fields: dict[str, object] = {}
     line, at = body.partition("\n")[0].rstrip(), 0
     while pair := _PAIR.match(line, at):

@@ -25,6 +25,7 @@ from zerostate.stack.ui.routes import _VIEWS
 from zerostate.trace_analysis.error_groups.fingerprint import root_cause
 from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.trace_analysis.reading.requests import OUTSIDE_REQUESTS
+from zerostate.trace_analysis.reading.tables.log_conventions import LEVEL_PREFIXES
 from zerostate.trace_analysis.reading.timed_spans import TimedSpan
 from zerostate.trace_analysis.timing.self_time import self_times_ns
 from zerostate.units import format_duration
@@ -82,7 +83,7 @@ def test_log_severities():
         for case in cases:
             row = database.execute(sql, [case["number"], case["text"]]).fetchone()
             assert row == (case["level"],), case
-    for prefixes in log_severity._PREFIXES.values():
+    for prefixes in LEVEL_PREFIXES.values():
         for prefix in prefixes:
             assert any(case["text"].upper().startswith(prefix) for case in cases)
 

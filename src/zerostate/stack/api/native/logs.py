@@ -30,9 +30,8 @@ from zerostate.stack.api.responses import (
 from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import attributes_to_json, log_record_to_json
-from zerostate.stack.otlp.log_model import SEVERITIES, SEVERITY_NUMBERS
+from zerostate.stack.otlp.log_model import SEVERITIES, SEVERITY_NUMBERS, severity_name
 from zerostate.stack.store import LogPage, LogQuery, LogReader, Reader, StoredLog
-from zerostate.stack.store.model.log_severity import body_level
 from zerostate.stack.store.model.log_templates import fill_template
 from zerostate.stack.store.model.records import END_OF_TIME_NS
 
@@ -194,12 +193,15 @@ def _page_response(page: LogPage) -> Response:
 
 
 def log_json(stored: StoredLog) -> dict[str, object]:
-    origin = stored.origin
+    origin, reading = stored.origin, stored.reading
+    record = replace(stored.record, trace_id=reading.trace_id, span_id=reading.span_id)
+    has_level = record.severity_text or severity_name(record.severity)
+    level = "" if has_level else severity_name(reading.severity)
     return {
         "service": origin.service_name,
-        **log_record_to_json(stored.record),
-        **({"message": text} if (text := fill_template(stored.record)) else {}),
-        **({"level": level} if (level := body_level(stored.record)) else {}),
+        **log_record_to_json(record),
+        **({"message": text} if (text := fill_template(record)) else {}),
+        **({"level": level} if level else {}),
         "resource": {"attributes": attributes_to_json(origin.resource.attributes)},
         "scope": {
             "name": origin.scope.name,

@@ -23,7 +23,7 @@ from zerostate.stack.store.capabilities.erasure import (
     DeletionDeniedError,
     LogMatches,
 )
-from zerostate.stack.store.clickhouse import metric_schema
+from zerostate.stack.store.clickhouse import log_fields, metric_schema
 from zerostate.stack.store.clickhouse.client import (
     STATEMENT_TIMEOUT_S,
     AccessDeniedError,
@@ -183,8 +183,9 @@ class ClickHouseEraser:
 
     def _erase(self, deletion: Deletion) -> None:
         ids = [key.hex() for key in deletion.traces]
-        for table in (TRACES, TRACE_TIMES, LINKS, LOGS):
+        for table in (TRACES, TRACE_TIMES, LINKS):
             self._delete(table, "TraceId", ids)
+        self._delete(LOGS, log_fields.TRACE_ID, ids)
         if deletion.logs:
             minutes = around((deletion.logs.times_ns() // MINUTE_NS).tolist())
             keys = [key.hex() for key in deletion.logs]

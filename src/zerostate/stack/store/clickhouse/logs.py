@@ -16,20 +16,27 @@ from zerostate.errors import QueryDeadlineError
 from zerostate.stack.otlp import LogRecord, Resource, Scope
 from zerostate.stack.otlp.log_columns import LogColumns
 from zerostate.stack.otlp.log_decoder import decode_logs
-from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 from zerostate.stack.store.aggregates.exception_shapes import (
     EXCEPTION_KEYS,
     RESOURCE_KEYS,
     SCHEMA,
 )
+from zerostate.stack.store.clickhouse import log_fields
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import map_matches, started_between
 from zerostate.stack.store.clickhouse.fields import contains
 from zerostate.stack.store.clickhouse.insert import log_rows, min_start_ns, outcomes_of
+from zerostate.stack.store.clickhouse.log_fields import (
+    FIELD_SEVERITY,
+    LACKS_SEVERITY,
+    SENT_SEVERITY,
+    SEVERITY,
+)
 from zerostate.stack.store.clickhouse.rows import row_bytes
 from zerostate.stack.store.clickhouse.schema import (
     LOGS,
+    TRACE_TIMES,
     MaxAge,
     Schema,
     create_tables,
@@ -37,16 +44,11 @@ from zerostate.stack.store.clickhouse.schema import (
 )
 from zerostate.stack.store.clickhouse.stringify import stringified_conditions
 from zerostate.stack.store.context.result_memory import reserve
-from zerostate.stack.store.model.log_fields import (
-    FieldPath,
-    attribute_paths,
-    field_paths,
-    json_literals,
-)
-from zerostate.stack.store.model.log_severity import (
-    LEVEL_PATHS,
-    level_sql,
-    severity_sql,
+from zerostate.stack.store.model.log_patterns import (
+    documents_of,
+    escaped_word_pattern,
+    field_pattern,
+    path_of,
 )
 from zerostate.stack.store.model.log_templates import (
     MAX_TEMPLATE_CHARS,
@@ -59,13 +61,14 @@ from zerostate.stack.store.model.logs import (
     LogVolume,
     StoredLog,
     environment_tags,
-    json_escaped,
 )
 from zerostate.stack.store.model.records import Accepted, SpanOrigin
 from zerostate.stack.store.queries.expressions import call
 from zerostate.stack.store.queries.failed_spans import exception_columns
 from zerostate.stack.store.writing.group_commit import GroupCommitQueue, Outcome
 from zerostate.stack.traceql.tags import TagCondition
+from zerostate.trace_analysis.reading.log_fields import OBJECT_START
+from zerostate.units import NS_PER_S
 
 _COLUMNS: Final = (
     *("TraceId", "SpanId", "TraceFlags", "SeverityNumber", "SeverityText"),
@@ -91,22 +94,11 @@ A part is named after its partition and its first insert. Inserts and merges sor
 _CONTENT_HASH: Final = ("cityHash64(TraceId, SpanId, Body)",)
 """Replaces `_ARRIVAL` for tables without parts, such as views, to keep pages stable."""
 
-_LEVELS: Final = ", ".join(
-    f"""trim(BOTH '"' FROM JSONExtractRaw(Body, {", ".join(map(repr, path))}))"""
-    for path in LEVEL_PATHS
-)
-_LEVEL: Final = f"arrayFirst(raw -> raw NOT IN ('', 'null'), [{_LEVELS}])"
-_BODY_SEVERITY: Final = f"arrayMap(one -> {level_sql('one')}, [{_LEVEL}])[1]"
-_SENT_SEVERITY: Final = severity_sql("SeverityNumber", "SeverityText")
-_SEVERITY: Final = severity_sql("SeverityNumber", "SeverityText", _BODY_SEVERITY)
-_LACKS_SEVERITY: Final = (
-    f"(SeverityText = '' AND SeverityNumber NOT BETWEEN 1 AND {len(SEVERITY_NUMBERS)})"
-)
-"""A separate condition on this lets ClickHouse skip the bodies of all other records."""
-
+_OBJECT_START: Final = exp.convert(OBJECT_START.pattern).sql("clickhouse")
 _NAME: Final = f"extract(token, '^{PLACEHOLDER}')"
 _FILLED: Final = f"""
-    if(match(Body, '{PLACEHOLDER}') AND lengthUTF8(Body) <= {MAX_TEMPLATE_CHARS},
+    if(NOT match(Body, {_OBJECT_START}) AND match(Body, '{PLACEHOLDER}')
+        AND lengthUTF8(Body) <= {MAX_TEMPLATE_CHARS},
         arrayStringConcat(arrayMap(token -> leftUTF8(multiIf(
             {_NAME} = '', token,
             mapContains(LogAttributes, {_NAME}), LogAttributes[{_NAME}],
@@ -115,6 +107,10 @@ _FILLED: Final = f"""
             token
         ), {MAX_TEMPLATE_CHARS}), extractAll(Body, '{TOKENS}'))), '')"""
 """The message of a template; see `log_templates.fill_template`."""
+
+_MAX_SCANNED_NS: Final = 3600 * NS_PER_S
+_TRACE_MARGIN_S: Final = 600
+"""A search for a trace in a longer range covers this time around its spans and indexed records."""
 
 _GROUP_BYTES: Final = 8 * 1024 * 1024
 _MAX_CONCURRENT_INSERTS: Final = 2
@@ -165,15 +161,42 @@ class LogsTable:
 
     def condition(self, query: LogQuery) -> str:
         """Return the SQL condition for the records that match `query`. Blocks."""
-        return _condition(query, self._columns())
+        return _condition(self._near_trace(query), self._columns())
+
+    def _near_trace(self, query: LogQuery) -> LogQuery:
+        """Narrow a long search for a trace to the times at which an index has its id.
+
+        The ids in fields have no index, so their condition reads every body in the range.
+        """
+        is_long = query.end_ns - query.start_ns > _MAX_SCANNED_NS
+        if not (query.trace_id and is_long and self._columns()):
+            return query
+        lookups = [
+            f"SELECT toInt64(min(Timestamp)) AS first, toInt64(max(Timestamp)) AS last "  # noqa: S608  # our own names
+            f"FROM {self._table} WHERE {condition} HAVING count() > 0"
+            for condition in log_fields.indexed_mentions(query.trace_id)
+        ]
+        if self._schema.has_times:
+            lookups.append(
+                "SELECT toInt64(min(Start)), toInt64(max(End)) "  # noqa: S608  # our own names
+                f"FROM {self._schema.table(TRACE_TIMES)} "
+                f"WHERE TraceId = '{query.trace_id.hex()}' HAVING count() > 0"
+            )
+        union = " UNION ALL ".join(lookups)
+        [(first_s, last_s)] = self._rows(f"min(first), max(last) FROM ({union})", query)
+        return replace(
+            query,
+            start_ns=max(query.start_ns, (first_s - _TRACE_MARGIN_S) * NS_PER_S),
+            end_ns=min(query.end_ns, (last_s + _TRACE_MARGIN_S) * NS_PER_S),
+        )
 
     def _traces_with_exceptions(self, trace_ids: Sequence[bytes]) -> set[bytes]:
         if not (trace_ids and self._columns()):
             return set()
-        of_traces = exp.column("TraceId").isin(*(each.hex() for each in trace_ids))
+        ids = exp.column("id").isin(*(each.hex() for each in trace_ids))
         rows = self._rows(
-            f"DISTINCT TraceId FROM {self._table} WHERE {of_traces.sql('clickhouse')} "
-            f"AND {self.condition(LogQuery(has_exception=True))}"
+            f"DISTINCT {log_fields.TRACE_ID} AS id FROM {self._table} "
+            f"WHERE {self.condition(LogQuery(has_exception=True))} AND {ids.sql('clickhouse')}"
         )
         return {bytes.fromhex(hex_id) for (hex_id,) in rows}
 
@@ -197,7 +220,7 @@ class LogsTable:
         try:
             rows = self._rows(
                 f"{_TIME}, {', '.join(columns)} FROM {self._table} "
-                f"WHERE {_condition(query, self._columns())} ORDER BY {order} "
+                f"WHERE {self.condition(query)} ORDER BY {order} "
                 f"LIMIT {query.limit + 1} OFFSET {skip}",
                 query,
             )
@@ -225,8 +248,9 @@ class LogsTable:
             "LogAttributes['{}']".format,
         )
         table = self._client.table(
-            f"SELECT {_TIME}, unhex(TraceId), unhex(SpanId), toString(ServiceName), "  # noqa: S608  # our own names
-            f"{_SEVERITY}, {hashes} FROM {self._table} WHERE {self.condition(query)} "
+            f"SELECT {_TIME}, unhex({log_fields.TRACE_ID}), "  # noqa: S608  # our own names
+            f"unhex({log_fields.SPAN_ID}), toString(ServiceName), "
+            f"{SEVERITY}, {hashes} FROM {self._table} WHERE {self.condition(query)} "
             f"ORDER BY Timestamp DESC LIMIT {query.limit}",
             monotonic() + query.timeout_s,
         )
@@ -238,9 +262,9 @@ class LogsTable:
         counts: LogVolume = {}
         records = f"FROM {self._table} WHERE {self.condition(query)}"
         severities = (
-            f"SELECT Timestamp, {_SENT_SEVERITY} AS severity {records} "
-            f"AND NOT {_LACKS_SEVERITY} UNION ALL "
-            f"SELECT Timestamp, {_BODY_SEVERITY} AS severity {records} AND {_LACKS_SEVERITY}"
+            f"SELECT Timestamp, {SENT_SEVERITY} AS severity {records} "
+            f"AND NOT {LACKS_SEVERITY} UNION ALL "
+            f"SELECT Timestamp, {FIELD_SEVERITY} AS severity {records} AND {LACKS_SEVERITY}"
         )
         rows = self._rows(
             f"intDiv({_TIME} - {query.start_ns}, {step_ns}) AS step, "
@@ -305,12 +329,15 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
         terms.append(exp.column("ServiceName").isin(*sorted(names)))
     if lowest := query.severity_min:
         terms += [
-            exp.Var(this=f"({_SENT_SEVERITY} >= {lowest:d} OR {_LACKS_SEVERITY})"),
-            exp.Var(this=f"({_SEVERITY} >= {lowest:d})"),
+            exp.Var(this=f"({SENT_SEVERITY} >= {lowest:d} OR {LACKS_SEVERITY})"),
+            exp.Var(this=f"({SEVERITY} >= {lowest:d})"),
         ]
-    for name, value in (("TraceId", query.trace_id), ("SpanId", query.span_id)):
-        if value:
-            terms.append(exp.column(name).eq(value.hex()))
+    if query.trace_id:
+        terms.append(exp.Var(this=log_fields.in_trace(query.trace_id)))
+    if query.span_id:
+        terms.append(exp.Var(this=log_fields.SPAN_ID).eq(query.span_id.hex()))
+    if query.logger:
+        terms.append(exp.Var(this=log_fields.LOGGER).eq(query.logger))
     if query.has_exception:
         values = (f"LogAttributes['{key}'] != ''" for key in EXCEPTION_KEYS)
         terms.append(exp.or_(*values, dialect="clickhouse"))
@@ -319,13 +346,8 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
             exp.or_(*(contains(_attribute(key), text) for key in EXCEPTION_KEYS))
         )
     message = "if(empty(Body), EventName, Body)" if "EventName" in columns else "Body"
-    terms += (
-        exp.or_(
-            _mentions(exp.condition(message, "clickhouse"), word),
-            contains(exp.Var(this=_FILLED), word),
-        )
-        for word in query.words
-    )
+    terms += (_mentions(message, word) for word in query.words)
+    terms += (exp.not_(_mentions(message, word)) for word in query.excluded_words)
     terms += (exp.or_(_has_attribute([tag]), _has_field(tag)) for tag in query.tags)
     if environments := environment_tags(query):
         terms.append(_has_attribute(environments))
@@ -342,39 +364,30 @@ def _has_attribute(alternatives: Sequence[TagCondition]) -> exp.Expr:
 
 
 def _has_field(tag: TagCondition) -> exp.Expr:
-    """Return the equivalent of `log_fields.has_field`. Maps are stored as JSON."""
-    terms = [_field_matches(exp.column("Body"), field_paths(tag.key), tag)]
-    for key, paths in attribute_paths(tag.key).items():
-        terms.append(_field_matches(_attribute(key), paths, tag))
-    return exp.or_(*terms)
-
-
-def _field_matches(
-    document: exp.Expr, paths: Sequence[FieldPath], tag: TagCondition
-) -> exp.Expr:
-    raw = exp.column("raw")
-    is_equal = exp.If(
-        this=call("startsWith", raw, exp.convert('"')),
-        true=call("has", exp.convert(tag.strings), call("JSONExtractString", raw)),
-        false=call("has", exp.convert(json_literals(tag)), raw),
+    """Return the condition for a field in the body, or within an attribute. Maps are JSON."""
+    nested = ((_attribute(key), path) for key, path in documents_of(tag.key).items())
+    documents = [(exp.column("Body"), path_of(tag.key)), *nested]
+    return exp.or_(
+        *(_matches(text, field_pattern(path, tag)) for text, path in documents)
     )
-    values = [
-        call("JSONExtractRaw", document, *map(exp.convert, path)) for path in paths
-    ]
-    test = exp.Lambda(this=is_equal, expressions=[raw.this.copy()])
-    return call("arrayExists", test, exp.Array(expressions=values))
+
+
+def _matches(text: exp.Expr, pattern: str) -> exp.Expr:
+    return call("match", text, exp.convert(pattern))
 
 
 def _attribute(key: str) -> exp.Expr:
     return exp.Bracket(this=exp.column("LogAttributes"), expressions=[exp.convert(key)])
 
 
-def _mentions(body: exp.Expr, word: str) -> exp.Expr:
-    if (escaped := json_escaped(word)) == word:
-        return contains(body, word)
-    is_structured = exp.Anonymous(this="isValidJSON", expressions=[body.copy()])
-    in_json = exp.and_(is_structured, contains(body.copy(), escaped))
-    return exp.or_(contains(body, word), in_json)
+def _mentions(message: str, word: str) -> exp.Expr:
+    body = exp.column("Body")
+    is_escaped = exp.and_(
+        *(call("position", body, exp.convert(char)) > 0 for char in '\\"'),
+        _matches(body, escaped_word_pattern(word)),
+    )
+    texts = exp.Var(this=message), exp.Var(this=_FILLED)
+    return exp.or_(*(contains(text, word) for text in texts), is_escaped)
 
 
 def _stored_log(fields: dict[str, Any]) -> StoredLog:

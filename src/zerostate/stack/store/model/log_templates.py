@@ -10,6 +10,7 @@ from typing import Final
 
 from zerostate.stack.otlp.log_model import LogRecord
 from zerostate.stack.store.model.attribute_text import attribute_text
+from zerostate.trace_analysis.reading.log_fields import OBJECT_START
 
 MAX_TEMPLATE_CHARS: Final = 2_000
 """Longer bodies are left alone and longer values truncated, which bounds the size of a message."""
@@ -25,6 +26,8 @@ def fill_template(record: LogRecord) -> str | None:
     """Return the body with its placeholders filled in, or None if it has none with a value."""
     body = record.body
     if not isinstance(body, str) or "{" not in body or len(body) > MAX_TEMPLATE_CHARS:
+        return None
+    if OBJECT_START.match(body):
         return None
     values = dict(record.attributes)
 

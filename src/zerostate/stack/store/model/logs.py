@@ -1,10 +1,10 @@
 """Query types and interfaces for log storage."""
 
-from dataclasses import dataclass
-from json.encoder import encode_basestring
+from dataclasses import InitVar, dataclass, field
 from typing import Protocol, TypeAlias
 
 from zerostate.stack.otlp.log_model import LogRecord
+from zerostate.stack.store.model.log_reading import reading_of, stated_by
 from zerostate.stack.store.model.records import (
     DEFAULT_SEARCH_TRACES,
     DEFAULT_TIMEOUT_S,
@@ -13,13 +13,28 @@ from zerostate.stack.store.model.records import (
     SpanOrigin,
 )
 from zerostate.stack.traceql.tags import TagCondition
+from zerostate.trace_analysis.reading.log_fields import LogReading
 from zerostate.trace_analysis.reading.service_names import ENVIRONMENT_KEYS
 
 
 @dataclass(frozen=True, slots=True)
 class StoredLog:
+    """A log record as it was sent.
+
+    Attributes:
+        stated: What the record's fields state, if the store has already read them.
+        reading: The severity, ids and logger by which queries find it.
+    """
+
     record: LogRecord
     origin: SpanOrigin
+    stated: InitVar[LogReading | None] = None
+    reading: LogReading = field(init=False)
+
+    def __post_init__(self, stated: LogReading | None) -> None:
+        stated = stated_by(self.record) if stated is None else stated
+        reading = reading_of(self.record, self.origin.scope.name, stated)
+        object.__setattr__(self, "reading", reading)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,10 +43,13 @@ class LogQuery:
 
     Attributes:
         service: The service name, or None for any.
-        severity_min: The minimum severity (see `log_severity`); 0 matches all.
+        severity_min: The minimum severity (see `StoredLog.reading`); 0 matches all.
         words: Substrings that the body, or else the event name, must contain,
-            case-insensitive. A template also matches with its values filled in.
-        tags: Conditions on record, resource or scope attributes, or on `log_fields`.
+            case-insensitive. A template also matches with its values filled in, and
+            JSON without its escapes.
+        excluded_words: Substrings that it must not contain, likewise.
+        logger: The name of the logger; empty disables the filter.
+        tags: Conditions on record, resource or scope attributes, or on nested fields.
         environment: The deployment environment; empty disables the filter.
         has_exception: Require ``exception.type`` or ``exception.message`` in the record.
         exception_text: A substring that one of these must contain, case-insensitive.
@@ -48,6 +66,8 @@ class LogQuery:
     service: str | None = None
     severity_min: int = 0
     words: tuple[str, ...] = ()
+    excluded_words: tuple[str, ...] = ()
+    logger: str = ""
     tags: tuple[TagCondition, ...] = ()
     environment: str = ""
     has_exception: bool = False
@@ -66,11 +86,6 @@ def environment_tags(query: LogQuery) -> list[TagCondition]:
     """Return the conditions on attributes of which one must match, if there are any."""
     name = query.environment
     return [TagCondition.from_value(key, name) for key in ENVIRONMENT_KEYS if name]
-
-
-def json_escaped(word: str) -> str:
-    """Return a search word as it appears in the strings of a structured body's JSON."""
-    return encode_basestring(word)[1:-1]
 
 
 @dataclass(frozen=True, slots=True)

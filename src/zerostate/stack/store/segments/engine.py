@@ -32,7 +32,7 @@ from zerostate.stack.store.queries.backend import (
 )
 from zerostate.stack.store.queries.tables import Cursor, Database
 from zerostate.stack.store.segments.format.columns import (
-    LOG_SCHEMA,
+    LOG_COLUMNS,
     METRIC_SCHEMA,
     SPAN_SCHEMA,
     SQL_TYPES,
@@ -93,7 +93,7 @@ class Engine:
         self.files = files
         # Metric columns such as "value" and "count" would shadow aliases in span queries.
         self._fixed = frozenset(
-            METRIC_SCHEMA.names if has_metrics else SPAN_SCHEMA.names + LOG_SCHEMA.names
+            METRIC_SCHEMA.names if has_metrics else (*SPAN_SCHEMA.names, *LOG_COLUMNS)
         )
         # The engines of spans, logs and metrics share any memory beyond the default.
         ratio = min(MEMORY.ratio, 1 + (MEMORY.ratio - 1) / 3)

@@ -23,10 +23,16 @@ from zerostate.stack.store.capabilities.erasure import (
     LogMatches,
 )
 from zerostate.stack.store.model.logs import LogQuery, StoredLog
+from zerostate.stack.store.segments.format.log_readings import (
+    trace_ids_of,
+    with_readings,
+)
+from zerostate.stack.store.segments.format.log_table import lacks_readings
 from zerostate.stack.store.segments.format.parquet import read_columns
 from zerostate.stack.store.segments.format.reindex import row_identity
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.legacy.migration import backups
+from zerostate.stack.store.segments.logs.log_columns import with_columns
 from zerostate.stack.store.segments.logs.log_search import LogConditions, LogSnapshot
 from zerostate.stack.store.segments.logs.log_store import LogStore
 from zerostate.stack.store.segments.logs.stored_logs import stored_logs
@@ -85,6 +91,9 @@ class SegmentEraser:
         if traces:
             await _edit(self._spans, _row_removal(deletion))
         if logs:
+            if traces:
+                # The traces that fields name are only known once those have been read.
+                await _edit(logs, _Edit(lacks_readings, with_readings))
             await _edit(logs, _row_removal(deletion))
         if traces and metrics:
             await _edit(
@@ -157,7 +166,7 @@ def _row_removal(deletion: Deletion) -> _Edit:
         )
 
     def apply(table: pa.Table) -> pa.Table:
-        is_deleted = deletion.traces.column_mask(table["trace_id"]).copy()
+        is_deleted = deletion.traces.column_mask(trace_ids_of(table)).copy()
         names = table.column_names
         if deletion.logs and "time_ns" in names:
             indices = np.flatnonzero(np.isin(table["time_ns"].to_numpy(), times_ns))
@@ -200,7 +209,8 @@ def _find_logs(snapshot: LogSnapshot, query: LogQuery, limit: int) -> LogMatches
     sample: list[StoredLog] = []
     for segment in filter(conditions.may_match, reversed(snapshot.segments)):
         condition = conditions.over([segment])
-        batches = snapshot.engine.full_rows(segment, condition, deadline_s)
+        source = with_columns(snapshot.engine, segment, deadline_s)
+        batches = snapshot.engine.full_rows(source, condition, deadline_s)
         with closing(batches):
             for names, rows in batches:
                 for row, log in zip(rows, stored_logs(names, rows), strict=True):

@@ -347,20 +347,7 @@ TENANT: Final = (
 
 LOG_MESSAGE: Final = ("logfire.msg",)
 
-# The fields of a log record's body in JSON or logfmt.
-LOG_MESSAGE_FIELDS: Final = (
-    "msg",
-    "message",
-    "Message",
-    "event",
-    "@m",
-    "@message",
-    "log",
-)
-LOG_ERROR_FIELDS: Final = ("error", "err")
-LOG_LEVEL_FIELDS: Final = ("level", "severity", "levelname", "log.level", "lvl", "@l")
-ERROR_LEVELS: Final = ("ERROR", "FATAL", "CRITICAL")
-
+# Log records. Their fields are in `log_conventions`.
 OPERATOR_ACTIONS: Final = (
     r"(?is)^(?!.*\b(?:no|nothing|skipp\w+|up.to.date)\b)"
     r".*\b(?:reload|reconfigur|migrat|rotat|failover|failing over|rebalanc"

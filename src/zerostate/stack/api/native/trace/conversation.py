@@ -25,9 +25,10 @@ def conversation_json(rows: Sequence[StoredSpan], page: LogPage) -> Conversation
         + [_record(event.attributes, event.name) for event in span.events]
         for span in (row.span for row in rows)
     }
-    for log in (stored.record for stored in page.logs):
+    for stored in page.logs:
+        log = stored.record
         record = _record(log.attributes, log.event_name, log.body)
-        records.get(log.span_id, []).append(record)
+        records.get(stored.reading.span_id, []).append(record)
     found = {key: pair for key in records if any(pair := exchange_of(records[key]))}
     counts = repeated_counts(found.values())
     calls: list[Exchange] = [

@@ -91,6 +91,18 @@ LOG_SCHEMA: Final = pa.schema(
     ]
 )
 
+LOG_READINGS: Final = pa.schema(
+    [
+        ("field_severity", pa.int32()),
+        ("field_trace_id", pa.binary(16)),
+        ("field_span_id", pa.binary(8)),
+        ("field_logger", DICTIONARY_STRING),
+    ]
+)
+"""What the fields of a log record state. Rows from before format 6 have no `field_severity`."""
+
+LOG_COLUMNS: Final = (*LOG_SCHEMA.names, *LOG_READINGS.names)
+
 _EXEMPLARS: Final = pa.list_(
     pa.struct(
         [
@@ -140,7 +152,7 @@ METRIC_SCHEMA: Final = pa.schema(
 
 _ATTRIBUTES: Final = 'VARCHAR, "dropped_attributes" UINTEGER'
 SQL_TYPES: Final = dict.fromkeys(
-    (*SPAN_SCHEMA.names, *LOG_SCHEMA.names, *METRIC_SCHEMA.names), "VARCHAR"
+    (*SPAN_SCHEMA.names, *LOG_COLUMNS, *METRIC_SCHEMA.names), "VARCHAR"
 ) | {
     "trace_id": "BLOB",
     "span_id": "BLOB",
@@ -159,6 +171,9 @@ SQL_TYPES: Final = dict.fromkeys(
     "time_ns": "UBIGINT",
     "observed_ns": "UBIGINT",
     "severity": "INTEGER",
+    "field_severity": "INTEGER",
+    "field_trace_id": "BLOB",
+    "field_span_id": "BLOB",
     "body_is_json": "BOOLEAN",
     "is_monotonic": "BOOLEAN",
     **dict.fromkeys(("series", "start_time_ns", "count", "zero_count"), "UBIGINT"),

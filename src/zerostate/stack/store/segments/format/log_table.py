@@ -1,5 +1,8 @@
 """Conversion of decoded log records to a segment."""
 
+from collections import Counter
+from typing import Final
+
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -15,8 +18,16 @@ from zerostate.stack.store.segments.format.arrays import (
     table_of,
 )
 from zerostate.stack.store.segments.format.attribute_columns import attribute_columns
-from zerostate.stack.store.segments.format.columns import LOG_SCHEMA, OVERFLOW
+from zerostate.stack.store.segments.format.columns import (
+    LOG_COLUMNS,
+    LOG_SCHEMA,
+    OVERFLOW,
+)
 from zerostate.stack.store.segments.format.json_text import value_text
+from zerostate.stack.store.segments.format.log_readings import (
+    trace_ids_of,
+    with_readings,
+)
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.format.segment_metadata import (
     Listing,
@@ -24,8 +35,12 @@ from zerostate.stack.store.segments.format.segment_metadata import (
     operations_listing,
     string_listing,
 )
+from zerostate.trace_analysis.reading.log_fields import severity_of
 
 _EMPTY_LISTING: Listing[str] = Listing(frozenset())
+
+_READ: Final = "read"
+"""The name of the operations that list the severities of records with `LOG_READINGS`."""
 
 
 def log_segment(columns: LogColumns) -> Segment:
@@ -61,7 +76,8 @@ def log_segment(columns: LogColumns) -> Segment:
         "dropped_attributes": records.dropped_attributes,
         OVERFLOW: rest,
     }
-    return log_segment_of(table_of(LOG_SCHEMA, fixed, attributes), rest_keys)
+    table = with_readings(table_of(LOG_SCHEMA, fixed, attributes))
+    return log_segment_of(table, rest_keys)
 
 
 def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
@@ -71,10 +87,10 @@ def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
         span_count=len(table),
         first_start_ns=times["min"],
         last_start_ns=times["max"],
-        traces=trace_fingerprints(table["trace_id"].drop_null()),
+        traces=trace_fingerprints(trace_ids_of(table).drop_null()),
         linked=trace_fingerprints([]),
         labels=SegmentLabels(
-            columns=Listing(frozenset(table.column_names) - set(LOG_SCHEMA.names)),
+            columns=Listing(frozenset(table.column_names) - set(LOG_COLUMNS)),
             rest_keys=string_listing(rest_keys),
             event_keys=_EMPTY_LISTING,
             link_keys=_EMPTY_LISTING,
@@ -84,6 +100,11 @@ def log_segment_of(table: pa.Table, rest_keys: frozenset[str]) -> Segment:
         ),
         table=table,
     )
+
+
+def lacks_readings(segment: Segment) -> bool:
+    """Return whether a segment has records that were stored before format 6."""
+    return any(entry.name != _READ for _, entry in segment.labels.operations.values)
 
 
 def _bodies(columns: LogColumns) -> tuple[pa.Array, Numbers]:
@@ -100,9 +121,15 @@ def _bodies(columns: LogColumns) -> tuple[pa.Array, Numbers]:
 
 
 def _severities(table: pa.Table) -> dict[tuple[str, Operation], int]:
-    keys = ["service", "severity"]
-    counts = table.select(keys).group_by(keys).aggregate([([], "count_all")])
-    return {
-        (row["service"], Operation("", row["severity"])): row["count_all"]
-        for row in counts.to_pylist()
-    }
+    keys = ["service", "severity", "severity_text", "field_severity"]
+    is_read = keys[-1] in table.column_names and not table[keys[-1]].null_count
+    keys = keys if is_read else keys[:2]
+    grouped = table.select(keys).unify_dictionaries().group_by(keys)
+    counts = Counter[tuple[str, Operation]]()
+    for row in grouped.aggregate([([], "count_all")]).to_pylist():
+        entry = Operation("", row["severity"])
+        if is_read:
+            text, stated = row["severity_text"] or "", row["field_severity"]
+            entry = Operation(_READ, severity_of(row["severity"], text, stated))
+        counts[row["service"], entry] += row["count_all"]
+    return counts

@@ -1,12 +1,16 @@
 """Reconstruction of segment metadata and record identities from a segment's table."""
 
 import json
-from typing import Any
+from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
+from zerostate.stack.store.segments.format.columns import (
+    LOG_READINGS,
+    OVERFLOW,
+    attribute_key,
+)
 from zerostate.stack.store.segments.format.json_text import (
     attributes_from_text,
     key_text,
@@ -16,6 +20,9 @@ from zerostate.stack.store.segments.format.json_text import (
 from zerostate.stack.store.segments.format.log_table import log_segment_of
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.table import SpanTable
+
+_NO_PARTS: Final = frozenset((OVERFLOW, *LOG_READINGS.names))
+"""A record keeps its identity when an upgrade adds its readings."""
 
 
 def reindex_spans(table: pa.Table) -> Segment:
@@ -35,7 +42,7 @@ def row_identity(row: dict[str, Any]) -> str:
     overflow = attributes_from_text(row[OVERFLOW] or "{}")
     parts = [member_text(key, value) for key, value in overflow]
     for name, value in row.items():
-        if value is None or name == OVERFLOW:
+        if value is None or name in _NO_PARTS:
             continue
         if ":" in name:
             text = value if name.endswith(":j") else value_text(value)

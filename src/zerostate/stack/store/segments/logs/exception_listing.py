@@ -11,14 +11,23 @@ from sqlglot import exp, select
 from zerostate.stack.store.aggregates.exception_shapes import RESOURCE_KEYS, SCHEMA
 from zerostate.stack.store.model.logs import LogQuery
 from zerostate.stack.store.queries.backend import SPANS
+from zerostate.stack.store.queries.expressions import substitute
 from zerostate.stack.store.queries.failed_spans import (
     exception_columns,
     json_member,
     json_text,
 )
+from zerostate.stack.store.segments.format.columns import LOG_READINGS
+from zerostate.stack.store.segments.format.log_table import lacks_readings
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
+from zerostate.stack.store.segments.logs.log_columns import (
+    SEVERITY,
+    SPAN_ID,
+    TRACE_ID,
+    groups_with_columns,
+    with_columns,
+)
 from zerostate.stack.store.segments.logs.log_search import LogConditions, LogSnapshot
-from zerostate.stack.store.segments.logs.structured_logs import severity_of
 from zerostate.stack.store.segments.read.id_conditions import trace_id_in
 from zerostate.stack.store.segments.read.partial_cache import PartialCache
 
@@ -27,7 +36,8 @@ CACHE_BYTES: Final = 16 * 10**6
 
 _FIELDS: Final = ("type", "message", "stacktrace")
 _STORED: Final = (
-    *("time_ns", "trace_id", "span_id", "service", "severity", "severity_text", "body"),
+    *("time_ns", "trace_id", "span_id", "service", "severity", "severity_text"),
+    *LOG_READINGS.names,
     *("resource", "scope", "attributes", *(f"exception.{name}:s" for name in _FIELDS)),
 )
 
@@ -45,7 +55,9 @@ def list_exceptions(
         if entry := cache.get(ref(segment)):
             table = entry[1]
         else:
-            table = _scan(snapshot, segment, deadline_s)
+            table = _scan(
+                snapshot, with_columns(snapshot.engine, segment, deadline_s), deadline_s
+            )
             cache.put(ref(segment), [segment], table, table.nbytes)
         times_ns = table["time_ns"].to_numpy()
         parts.append(
@@ -65,17 +77,20 @@ def traces_with_exceptions(
     segments = [
         segment
         for segment in filter(conditions.may_match, snapshot.segments)
-        if segment.may_share_traces(traces)
+        if segment.may_share_traces(traces) or lacks_readings(segment)
     ]
-    if not segments:
-        return set()
-    rows = snapshot.engine.rows(
-        segments,
-        exp.and_(trace_id_in(trace_ids), conditions.over(segments)),
-        select("trace_id").distinct().from_(SPANS),
-        monotonic() + query.timeout_s,
-    )
-    return {trace_id for (trace_id,) in rows}
+    deadline_s = monotonic() + query.timeout_s
+    in_traces = substitute(trace_id_in(trace_ids), {exp.column("trace_id"): TRACE_ID})
+    return {
+        trace_id
+        for group in groups_with_columns(snapshot.engine, segments, deadline_s)
+        for (trace_id,) in snapshot.engine.rows(
+            group,
+            exp.and_(in_traces, conditions.over(group)),
+            select(TRACE_ID.copy()).distinct().from_(SPANS),
+            deadline_s,
+        )
+    }
 
 
 def _attribute(key: str) -> str:
@@ -89,8 +104,8 @@ def _scan(snapshot: LogSnapshot, segment: Segment, deadline_s: float) -> pa.Tabl
     statement = (
         select(
             exp.Var(
-                this="time_ns, coalesce(trace_id, ''::BLOB), coalesce(span_id, ''::BLOB), "
-                f"CAST(service AS TEXT), {severity_of([segment]).sql('duckdb')}, {hashes}"
+                this=f"time_ns, coalesce({TRACE_ID}, ''::BLOB), coalesce({SPAN_ID}, ''::BLOB), "
+                f"CAST(service AS TEXT), {SEVERITY}, {hashes}"
             )
         )
         .from_("logged")

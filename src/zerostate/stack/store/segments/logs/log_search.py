@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from itertools import takewhile
+from json.encoder import encode_basestring
 from time import monotonic
 from typing import Any, Final, TypeAlias, final
 
@@ -14,7 +15,7 @@ from sqlglot import exp, parse_one, select
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.aggregates.exception_shapes import EXCEPTION_KEYS
-from zerostate.stack.store.model.log_fields import has_field
+from zerostate.stack.store.model.log_patterns import escaped_word_pattern
 from zerostate.stack.store.model.log_templates import (
     MAX_TEMPLATE_CHARS,
     PLACEHOLDER,
@@ -25,21 +26,28 @@ from zerostate.stack.store.model.logs import (
     LogQuery,
     StoredLog,
     environment_tags,
-    json_escaped,
 )
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.queries.expressions import call
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.columns import attribute_key
+from zerostate.stack.store.segments.format.log_table import lacks_readings
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
+from zerostate.stack.store.segments.logs.log_columns import (
+    SEVERITY,
+    SPAN_ID,
+    TRACE_ID,
+    groups_with_columns,
+    with_columns,
+)
 from zerostate.stack.store.segments.logs.stored_logs import stored_logs
 from zerostate.stack.store.segments.logs.structured_logs import (
     FieldFilter,
     inspect_bodies,
-    severity_of,
 )
 from zerostate.stack.store.segments.read.tag_filter import TagFilter
 from zerostate.stack.traceql.tags import TagCondition
+from zerostate.trace_analysis.reading.log_fields import OBJECT_START
 
 _GROWTH: Final = 4
 """Factor by which each batch of segments is larger than the previous one."""
@@ -60,7 +68,9 @@ _CONTAINS: Final = parse_one(
         OR regexp_matches(array_to_string(list_transform(
             regexp_extract_all(body, {_BYTES}, 1), x -> hex(from_base64(x))
         ), ' '), :text, 'i')
-    ELSE regexp_matches(coalesce(nullif(body, ''), event_name), :text, 'i') END
+    ELSE regexp_matches(coalesce(nullif(body, ''), event_name), :text, 'i')
+        OR contains(body, '\\') AND contains(body, '"') AND regexp_matches(body, :escaped)
+    END
     """,
     dialect="duckdb",
 )
@@ -72,7 +82,8 @@ A regular expression is a third faster than lower-casing each body.
 _NAME: Final = f"nullif(regexp_extract(token, '^{PLACEHOLDER}', 1), '')"
 _FILLED: Final = parse_one(
     f"""
-    CASE WHEN contains(body, '{{') AND NOT body_is_json
+    CASE WHEN NOT regexp_matches(body, '{OBJECT_START.pattern}') AND NOT body_is_json
+        AND contains(body, '{{') AND regexp_matches(body, '{PLACEHOLDER}')
         AND length(body) <= {MAX_TEMPLATE_CHARS}
     THEN array_to_string(list_transform(regexp_extract_all(body, '{TOKENS}'), token ->
         left(coalesce(
@@ -104,8 +115,9 @@ class LogConditions:
     def __init__(self, query: LogQuery) -> None:
         self._query = query
         self._environments = environment_tags(query)
+        self._fields = {tag: FieldFilter(tag) for tag in query.tags}
         self._filters: list[Sequence[TagFilter | FieldFilter]] = [
-            (TagFilter(tag), FieldFilter(tag)) for tag in query.tags
+            (TagFilter(tag), fields) for tag, fields in self._fields.items()
         ]
         """Groups of alternatives."""
         if self._environments:
@@ -114,31 +126,35 @@ class LogConditions:
 
     def may_match(self, segment: Segment) -> bool:
         """Return False if the metadata of `segment` rules out a match."""
-        query = self._query
+        query, is_read = self._query, not lacks_readings(segment)
         return (
             segment.last_start_ns >= query.start_ns
             and segment.first_start_ns <= query.end_ns
-            and bool(segment.may_contain_traces(self._trace).all())
-            and self._may_match_service_and_severity(segment)
+            and (not is_read or bool(segment.may_contain_traces(self._trace).all()))
+            and self._may_match_service_and_severity(segment, is_read=is_read)
             and (not query.has_exception or _may_have_exception(segment))
             and all(any(t.may_occur(segment) for t in each) for each in self._filters)
         )
 
-    def prune(
+    def groups(
         self, engine: Engine, segments: Sequence[Segment], deadline_s: float
-    ) -> list[Segment]:
-        """Return the segments that `may_match`, after inspecting their bodies if that helps."""
+    ) -> Iterator[list[Segment]]:
+        """Yield the segments that `may_match`, in groups that one query each can read."""
         if self._query.tags:
             for segment in filter(self.may_match, segments):
                 inspect_bodies(engine, segment, deadline_s)
-        return list(filter(self.may_match, segments))
+        candidates = list(filter(self.may_match, segments))
+        return groups_with_columns(engine, candidates, deadline_s)
 
-    def _may_match_service_and_severity(self, segment: Segment) -> bool:
+    def _may_match_service_and_severity(
+        self, segment: Segment, *, is_read: bool
+    ) -> bool:
         query, listing = self._query, segment.labels.operations
         # A truncated listing has every service, but not every severity.
         lowest = query.severity_min if listing.is_complete else 0
         return any(
-            query.service in (None, service) and not 0 < entry.kind < lowest
+            query.service in (None, service)
+            and (entry.kind >= lowest or not (is_read or entry.kind > 0))
             for service, entry in listing.values
         )
 
@@ -150,21 +166,22 @@ class LogConditions:
         if query.service is not None:
             terms.append(exp.column("service").eq(query.service))
         if query.severity_min:
-            terms.append(exp.paren(severity_of(segments)) >= query.severity_min)
-        for name, value in (("trace_id", query.trace_id), ("span_id", query.span_id)):
+            terms.append(SEVERITY.copy() >= query.severity_min)
+        for column, value in ((TRACE_ID, query.trace_id), (SPAN_ID, query.span_id)):
             if value:
-                text = exp.convert(value.hex())
-                terms.append(
-                    exp.column(name).eq(exp.func("unhex", text, dialect="duckdb"))
-                )
+                raw = exp.func("unhex", exp.convert(value.hex()), dialect="duckdb")
+                terms.append(exp.paren(column).eq(raw))
+        if query.logger:
+            terms.append(_has_logger(query.logger))
         if query.has_exception:
             terms.append(_has_exception(segments))
         if query.exception_text:
             terms.append(_exception_contains(segments, query.exception_text))
-        for word in query.words:
-            pattern = exp.convert(f"(?i){escape(word)}")
-            filled = exp.RegexpLike(this=_filled(segments), expression=pattern)
-            terms.append(exp.or_(_contains(word), filled))
+        terms += (_mentions(segments, word) for word in query.words)
+        for word in query.excluded_words:
+            terms.append(
+                exp.not_(call("coalesce", _mentions(segments, word), exp.false()))
+            )
         terms += (
             exp.or_(*(t.condition(segments) for t in each)) for each in self._filters
         )
@@ -175,14 +192,28 @@ class LogConditions:
             _has_attribute(log, tag) for tag in self._environments
         )
         return in_environment and all(
-            _has_attribute(log, tag) or has_field(log.record, tag)
-            for tag in self._query.tags
+            _has_attribute(log, tag) or fields.accepts(log.record)
+            for tag, fields in self._fields.items()
         )
 
 
 def _has_attribute(log: StoredLog, tag: TagCondition) -> bool:
     owners = log.record, log.origin.resource, log.origin.scope
     return any(tag.accepts_any(owner.attributes) for owner in owners)
+
+
+def _has_logger(name: str) -> exp.Expr:
+    # The name is the first member of a scope.
+    prefix = exp.convert(f'{{"name":{encode_basestring(name)}')
+    logger = exp.column("field_logger")
+    has_scope = call("starts_with", exp.column("scope"), prefix)
+    return call("coalesce", logger.eq(name), has_scope)
+
+
+def _mentions(segments: Sequence[Segment], word: str) -> exp.Expr:
+    pattern = exp.convert(f"(?i){escape(word)}")
+    filled = exp.RegexpLike(this=_filled(segments), expression=pattern)
+    return exp.or_(_contains(word), filled)
 
 
 def _may_have_exception(segment: Segment) -> bool:
@@ -232,12 +263,14 @@ def _contains(word: str) -> exp.Expr:
     # Structured bodies are stored as compact JSON and displayed with spaces.
     patterns = (
         r"\s*".join(map(escape, filter(None, _SPACED_PUNCTUATION.split(form))))
-        for form in dict.fromkeys([word, json_escaped(word)])
+        for form in dict.fromkeys([word, encode_basestring(word)[1:-1]])
     )
+    escaped = escaped_word_pattern(word)
     return exp.replace_placeholders(
         _CONTAINS,
         text=exp.convert(escape(word)),
-        json=exp.convert("|".join(patterns)),
+        json=exp.convert("|".join([*patterns, escaped])),
+        escaped=exp.convert(escaped),
     )
 
 
@@ -321,15 +354,15 @@ class LogSearch:
         times: list[int] = []
         try:
             for batch, rest in _groups(self._segments):
-                group = self._conditions.prune(self._engine, batch, self._deadline_s)
-                if not group:
-                    continue
-                condition = exp.and_(self._conditions.over(group), cursor_filter)
-                rows = self._engine.rows(group, condition, query, self._deadline_s)
-                times = sorted(
-                    [*times, *(time_ns for (time_ns,) in rows)],
-                    reverse=self._sign < 0,
-                )[:count]
+                for group in self._conditions.groups(
+                    self._engine, batch, self._deadline_s
+                ):
+                    condition = exp.and_(self._conditions.over(group), cursor_filter)
+                    rows = self._engine.rows(group, condition, query, self._deadline_s)
+                    times = sorted(
+                        [*times, *(time_ns for (time_ns,) in rows)],
+                        reverse=self._sign < 0,
+                    )[:count]
                 if (
                     len(times) == count
                     and rest
@@ -344,10 +377,11 @@ class LogSearch:
         self, segment: Segment, condition: exp.Expr, count: int
     ) -> Iterator[_Match]:
         direction = "" if self._sign > 0 else " DESC"
+        deadline_s = max(self._deadline_s, monotonic() + _FETCH_GRACE_S)
         batches = self._engine.full_rows(
-            segment,
+            with_columns(self._engine, segment, deadline_s),
             condition,
-            max(self._deadline_s, monotonic() + _FETCH_GRACE_S),
+            deadline_s,
             {_ROW: _ROW_NUMBER},
             first=f"ORDER BY time_ns{direction}, observed_ns{direction}, "
             f"{_ROW}{direction} LIMIT {count}",

@@ -7,7 +7,7 @@ from typing import Any
 from zerostate.stack.otlp.log_model import LogRecord
 from zerostate.stack.store.context.result_memory import reserve
 from zerostate.stack.store.model.logs import StoredLog
-from zerostate.stack.store.segments.format.columns import LOG_SCHEMA
+from zerostate.stack.store.segments.format.columns import LOG_COLUMNS
 from zerostate.stack.store.segments.format.json_text import value_from_text
 from zerostate.stack.store.segments.read.stored_spans import (
     RECORD_BYTES,
@@ -16,6 +16,7 @@ from zerostate.stack.store.segments.read.stored_spans import (
     origin_of,
     text_bytes,
 )
+from zerostate.trace_analysis.reading.log_fields import LogReading
 
 
 def stored_logs(
@@ -32,9 +33,7 @@ def stored_logs(
         + text_bytes(bodies)
         + sum(map(json_bytes, structured))
     )
-    for row, attributes in zip(
-        rows, attributes_of(columns, LOG_SCHEMA.names), strict=True
-    ):
+    for row, attributes in zip(rows, attributes_of(columns, LOG_COLUMNS), strict=True):
         fields = dict(zip(names, row, strict=False))
         body = fields["body"]
         yield StoredLog(
@@ -52,4 +51,10 @@ def stored_logs(
                 event_name=fields["event_name"] or "",
             ),
             origin_of(fields["resource"], fields["scope"]),
+            LogReading(
+                fields["field_severity"],
+                fields["field_trace_id"] or b"",
+                fields["field_span_id"] or b"",
+                fields["field_logger"] or "",
+            ),
         )

@@ -21,12 +21,13 @@ CATALOG: Final = "catalog.db"
 LOGS: Final = "logs"
 METRICS: Final = "metrics"
 
-FORMAT: Final = 5
+FORMAT: Final = 6
 """The data directory format version.
 
 Format 1 had only a WAL, format 2 had no rollups, and the rollups of format 3 lacked
 sampling weights and service namespaces. Older rollups are ignored, and backfilled from
-the segments. Format 4 had no log files.
+the segments. Format 4 had no log files. Log segments from before format 6 lack
+`LOG_READINGS`, and are rewritten in the background.
 """
 
 _ROLLUPS_FORMAT: Final = 4

@@ -186,6 +186,8 @@ class Compactor:
         try:
             self._files.require_directory()
             self._expire()
+            if not self._upgrade() and yields:
+                return False
             for group in self._mergeable():
                 if not self._closing.is_set():
                     self._merge(group)
@@ -200,6 +202,15 @@ class Compactor:
             self.failures.failed(error)
         else:
             self.failures.recovered()
+        return True
+
+    def _upgrade(self) -> bool:
+        """Rewrite outdated segments, newest first. Return False if a seal has interrupted that."""
+        outdated = filter(self._signal.is_outdated, self._segment_set.current.segments)
+        for segment in sorted(outdated, key=lambda each: -each.stored_ns):
+            if self._closing.is_set() or len(self._segment_set.current.memtables) > 1:
+                return False
+            self.rewrite(segment, self._signal.upgrade)
         return True
 
     def _mergeable(self) -> list[Sequence[Segment]]:

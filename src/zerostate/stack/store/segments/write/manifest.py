@@ -22,11 +22,11 @@ from zerostate.stack.store.segments.write.retention_clock import ClockReading
 MANIFEST: Final = "MANIFEST"
 ACKNOWLEDGED: Final = "ACKNOWLEDGED"
 
-_MAGIC: Final = b"ZSM5"
+_MAGIC: Final = b"ZSM6"
 """Must change with the data format: a repair checks the catalog's format only if it cannot
 read the manifest, and would otherwise rebuild the catalog of a newer version."""
 
-_KNOWN_MAGICS: Final = (b"ZSM3", _MAGIC)
+_KNOWN_MAGICS: Final = (b"ZSM3", b"ZSM5", _MAGIC)
 _HEADER: Final = struct.Struct("<4s5q")
 _ENTRY: Final = struct.Struct("<6q")
 _CRC_BYTES: Final = 4

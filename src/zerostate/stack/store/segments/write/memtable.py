@@ -16,7 +16,7 @@ from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.model.records import END_OF_TIME_NS, Accepted
 from zerostate.stack.store.segments.format.columns import MAX_ATTRIBUTE_COLUMNS
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.stack.store.segments.write.signal import SPANS, Signal
+from zerostate.stack.store.segments.write.signal import DATA_POINTS, SPANS, Signal
 from zerostate.stack.store.writing.merge_copies import identities, merged_blocks
 
 if TYPE_CHECKING:
@@ -199,7 +199,7 @@ class Memtable:
 
     def _from_converted(self) -> Segment | None:
         """Concatenate the tables of readers, as a compaction would, if that saves work."""
-        if self._signal is not SPANS or not _can_join(
+        if self._signal is DATA_POINTS or not _can_join(
             [c.segment for c in self._converted]
         ):
             return None

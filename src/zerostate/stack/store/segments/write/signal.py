@@ -12,7 +12,8 @@ from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.groups import Counts
 from zerostate.stack.otlp.log_columns import LogColumns
 from zerostate.stack.otlp.log_decoder import decode_logs
-from zerostate.stack.store.segments.format.log_table import log_segment
+from zerostate.stack.store.segments.format.log_readings import with_readings
+from zerostate.stack.store.segments.format.log_table import lacks_readings, log_segment
 from zerostate.stack.store.segments.format.metric_table import (
     decode_metrics,
     join_metrics,
@@ -41,6 +42,8 @@ class Signal:
         sums: Computes a table's rollups, reusing its service graph if given. None if
             the signal has no rollups.
         join: Concatenates decoded columns, if small ones have a high fixed cost.
+        is_outdated: Whether a segment lacks columns that newer ones have.
+        upgrade: Adds those columns to its table.
     """
 
     decode: Callable[
@@ -53,6 +56,8 @@ class Signal:
     sums: Callable[[pa.Table, ServiceGraph | None], EncodedRollups] | None = None
     has_copies: bool = False
     join: Callable[[Sequence[Any]], Any] | None = None
+    is_outdated: Callable[[Segment], bool] = lambda _: False
+    upgrade: Callable[[pa.Table], pa.Table] = lambda table: table
 
 
 def _span_segment(parts: Sequence[Columns]) -> Segment:
@@ -78,6 +83,8 @@ LOG_RECORDS: Final = Signal(
     reindex_logs,
     "time_ns",
     "log records",
+    is_outdated=lacks_readings,
+    upgrade=with_readings,
 )
 DATA_POINTS: Final = Signal(
     decode_metrics,

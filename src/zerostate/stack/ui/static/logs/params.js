@@ -16,14 +16,14 @@ import { buildUrl, rangeParams, readRange } from "../base/timerange.js";
  * @property {TimeRange} range
  */
 
-/** Severity names, badge styles and the texts of `store/model/log_severity.py`, in ascending order. */
+/** Severity names, badge styles and the texts of `log_conventions.py`, in ascending order. */
 const SEVERITIES = /** @type {const} */ ([
-  ["TRACE", "quiet", /^TRACE/],
-  ["DEBUG", "quiet", /^DEBUG/],
-  ["INFO", "quiet", /^(INFO|NOTICE)/],
+  ["TRACE", "quiet", /^(TRACE|SILLY|FINER|FINEST)/],
+  ["DEBUG", "quiet", /^(DEBUG|VERBOSE|FINE)/],
+  ["INFO", "quiet", /^(INFO|NOTICE|SUCCESS|HTTP)/],
   ["WARN", "warn", /^WARN/],
   ["ERROR", "error", /^(ERR|SEVERE)/],
-  ["FATAL", "error", /^(FATAL|CRIT|ALERT|EMERG|PANIC)/],
+  ["FATAL", "error", /^(FATAL|CRIT|ALERT|EMERG|PANIC|DPANIC)/],
 ]);
 
 /** Options for the minimum severity filter. */

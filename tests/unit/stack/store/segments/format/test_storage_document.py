@@ -6,7 +6,7 @@ from architecture.markdown import blocks
 from architecture.repository import ROOT
 from kit.stack.spans import batch, of_service, span
 from zerostate.stack.store import DurableStore, StoreBounds
-from zerostate.stack.store.segments.format.columns import LOG_SCHEMA, SPAN_SCHEMA
+from zerostate.stack.store.segments.format.columns import LOG_COLUMNS, SPAN_SCHEMA
 
 DOCUMENT = ROOT / "docs" / "reference" / "file-formats.md"
 
@@ -34,5 +34,5 @@ def test_documented_example_reads_segments(tmp_path, monkeypatch, capsys):
 def test_every_column_is_described():
     document = DOCUMENT.read_text()
 
-    names = (*SPAN_SCHEMA.names, *LOG_SCHEMA.names)
+    names = (*SPAN_SCHEMA.names, *LOG_COLUMNS)
     assert [name for name in names if f"`{name}`" not in document] == []

@@ -173,7 +173,7 @@ def test_format_4_is_upgraded_with_its_log_and_rollups(tmp_path):
     with closing(Catalog(tmp_path / "catalog.db")) as catalog:
         assert catalog.has_rollups(1)
     with closing(sqlite3.connect(tmp_path / "catalog.db")) as db:
-        assert db.execute("pragma user_version").fetchone() == (5,)
+        assert db.execute("pragma user_version").fetchone() == (FORMAT,)
     assert with_store(tmp_path, write(6)) == [*range(1, 7)]
 
 

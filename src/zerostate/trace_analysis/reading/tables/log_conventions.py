@@ -1,0 +1,162 @@
+"""The field names and level values of structured loggers.
+
+A field is a member of a body that is a map or a JSON object, or else an attribute of the record.
+In each table, the first field with a valid value decides.
+"""
+
+from typing import Final, NamedTuple
+
+
+class LogField(NamedTuple):
+    """The location of a fact.
+
+    Attributes:
+        path: The keys of nested objects, and the 0-based indices of arrays.
+        beside: A top-level field that the record must also have, because applications use
+            the name for their own data too.
+    """
+
+    path: tuple[str | int, ...]
+    beside: str = ""
+
+
+def _at(*path: str | int, beside: str = "") -> LogField:
+    return LogField(path, beside)
+
+
+LEVEL_FIELDS: Final = (
+    _at("level_name"),  # Monolog, beside its own numbers
+    _at("levelname"),  # python-json-logger
+    _at("level"),  # slog, zap, zerolog, Pino, Winston, Logback, structlog, tracing
+    _at("severity"),  # Google Cloud, Ruby
+    _at("log.level"),  # Elastic Common Schema (ECS)
+    _at("log", "level"),
+    _at("LogLevel"),  # .NET's JSON console
+    _at("@l"),  # Serilog's compact format
+    _at("Level"),  # Serilog's JsonFormatter
+    _at("lvl"),  # log15
+    _at("@level"),  # hclog
+    _at("record", "level", "name"),  # Loguru
+)
+
+OMITTED_INFO: Final = "@t"
+"""The timestamp of Serilog's compact format, which omits the level Information."""
+
+LEVEL_PREFIXES: Final = {
+    "TRACE": ("TRACE", "SILLY", "FINER", "FINEST"),
+    "DEBUG": ("DEBUG", "VERBOSE", "FINE"),
+    "INFO": ("INFO", "NOTICE", "SUCCESS", "HTTP"),
+    "WARN": ("WARN",),
+    "ERROR": ("ERR", "SEVERE"),
+    "FATAL": ("FATAL", "CRIT", "ALERT", "EMERG", "PANIC", "DPANIC"),
+}
+"""The starts of level names in upper case, by ascending severity. The first match decides."""
+
+NUMERIC_LEVELS: Final = {
+    "10": "TRACE",
+    "20": "DEBUG",
+    "30": "INFO",
+    "40": "WARN",
+    "50": "ERROR",
+    "60": "FATAL",
+}
+"""The levels of Pino, Bunyan and Ougai."""
+
+_CONTEXTS: Final = (
+    ("mdc",),  # Logback, Quarkus
+    ("contextMap",),  # Log4j
+    ("extra",),  # Monolog
+    ("context",),
+    ("named_tags",),  # Semantic Logger
+    ("fields",),  # tracing
+    ("span",),
+    ("record", "extra"),  # Loguru
+)
+"""The objects in which loggers nest the fields that an application adds."""
+
+
+def _id_fields(kind: str, *others: LogField) -> tuple[LogField, ...]:
+    common = f"{kind}_id", f"{kind}Id"
+    title = kind.title()
+    return (
+        *map(_at, (*common, f"{kind}ID", f"{kind}id", f"{title}Id", f"{title}ID")),
+        _at(f"{kind}.id"),  # ECS
+        _at(kind, "id"),
+        _at(f"otel{title}ID"),  # OpenTelemetry's instrumentation of Python's logging
+        _at("Scopes", 0, f"{title}Id"),  # .NET's JSON console
+        *others,
+        *(_at(*context, name) for context in _CONTEXTS for name in common),
+    )
+
+
+TRACE_ID_FIELDS: Final = _id_fields(
+    "trace", _at("@tr"), _at("logging.googleapis.com/trace")
+)
+SPAN_ID_FIELDS: Final = _id_fields(
+    "span", _at("@sp"), _at("logging.googleapis.com/spanId")
+)
+
+TRACE_ID: Final = "^(?:projects/[^/]+/traces/)?([0-9a-fA-F]{32})"
+SPAN_ID: Final = "^([0-9a-fA-F]{16})"
+"""Match an entire id, and capture its digits. Valid in Python and RE2."""
+
+LOGGER_FIELDS: Final = (
+    _at("logger"),  # zap, structlog, NLog
+    _at("logger_name"),  # Logstash's encoder
+    _at("loggerName"),  # Logback, Log4j, Quarkus
+    _at("log.logger"),  # ECS
+    _at("log", "logger"),
+    _at("SourceContext"),  # Serilog
+    _at("Properties", "SourceContext"),
+    _at("@module"),  # hclog
+    _at("Category", beside="LogLevel"),  # .NET's JSON console
+    _at("channel", beside="level_name"),  # Monolog
+    _at("name", beside="levelname"),  # python-json-logger
+    _at("name", beside="pid"),  # Pino, Bunyan, Ougai, Semantic Logger
+    _at("target", beside="fields"),  # tracing
+    _at("record", "name", beside="text"),  # Loguru
+)
+
+MAX_LOGGER_CHARS: Final = 200
+"""A longer value is no name, and would fill the dictionary of a segment."""
+
+MESSAGE_FIELDS: Final = (
+    _at("msg"),
+    _at("formattedMessage"),  # Logback, whose `message` is a template
+    _at("message"),
+    _at("Message"),
+    _at("event"),  # structlog
+    _at("@m"),
+    _at("RenderedMessage"),
+    _at("@mt"),
+    _at("MessageTemplate"),
+    _at("@message"),
+    _at("fields", "message"),  # tracing
+    _at("record", "message"),  # Loguru
+    _at("log"),  # Docker, Fluent Bit
+)
+
+ERROR_FIELDS: Final = (
+    _at("error"),
+    _at("err"),
+    _at("err", "message"),  # Pino, Bunyan
+    _at("error", "message"),  # ECS
+    _at("error.message"),
+    _at("exception", "message"),
+    _at("fields", "error"),
+)
+
+STACK_TRACE_FIELDS: Final = (
+    _at("exception.stacktrace"),
+    _at("exception", "stacktrace"),
+    _at("err", "stack"),  # Pino, Bunyan
+    _at("stack"),  # Winston
+    _at("stack_trace"),  # Logstash's encoder
+    _at("stacktrace"),  # zap
+    _at("error.stack_trace"),  # ECS
+    _at("error", "stack_trace"),
+    _at("exc_info"),  # python-json-logger
+    _at("exception"),  # structlog
+    _at("Exception"),  # .NET
+    _at("@x"),
+)
