@@ -55,9 +55,7 @@ def test_message_of_json_is_its_field(text, key, is_escaped):
 def test_message_of_logfmt_is_its_field(text):
     quoted = text.replace('"', '\\"')
 
-    assert message_of(f'at=12:00 level=info msg="{quoted}" n=1') == Message(
-        text, "info"
-    )
+    assert message_of(f'at=12:00 level=info msg="{quoted}" n=1') == Message(text, 9)
 
 
 @pytest.mark.parametrize(
