@@ -31,6 +31,11 @@ def health_warnings(evaluator: Evaluator) -> dict[str, str]:
             "incidents": f"an internal error stopped {listed(problems)}, so incidents may be"
             " missing or incomplete; the log has the details"
         }
+    if problem := evaluator.data.log_problem:
+        return {
+            "incidents": f"log records cannot be read ({problem}), so logged errors and"
+            " reasons may be missing from incidents"
+        }
     if damaged := evaluator.data.database.damaged_files():
         return {
             "incidents": "the history of incidents and errors was damaged, and may be"

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from typing import Final, final
 
 from zerostate.clock import Clock
@@ -10,6 +11,7 @@ from zerostate.errors import StoreError
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.feed import ChangeFeed
 from zerostate.stack.derived.limits import MAX_UNSAMPLED_SPANS, Retention
+from zerostate.stack.derived.optional_logs import OptionalLogs
 from zerostate.stack.derived.presence import Presence
 from zerostate.stack.derived.records import DamagedError
 from zerostate.stack.derived.sources import Sources
@@ -35,20 +37,26 @@ class DerivedData:
         database: Database | None = None,
         retention: Retention | None = None,
     ) -> None:
-        self.sources: Final = sources
+        self._logs = sources.logs and OptionalLogs(sources.logs, clock)
+        self.sources: Final = replace(sources, logs=self._logs)
         self.clock: Final = clock
         self.database: Final = database or Database(None)
         self.retention: Final = retention or Retention()
         self.presence: Final = Presence(self.database)
         self.problems: Final = Problems()
         self.feed: Final = ChangeFeed(
-            self.database, sources, clock, self.retention.keep_s
+            self.database, self.sources, clock, self.retention.keep_s
         )
         self.started_s: Final = self.now_s()
         self.listeners: Final[list[asyncio.Event]] = []
         self.is_scheduled = False
         self.is_stopping = False
         self.damage: DamagedError | None = None
+
+    @property
+    def log_problem(self) -> str:
+        """Why log records could not be read recently, or an empty string."""
+        return self._logs.problem if self._logs else ""
 
     def now_s(self) -> float:
         return self.clock.wall_ns() / NS_PER_S

@@ -365,6 +365,7 @@ class IncidentListing:
             service,
             environment,
         )
+        missing = _missing_parts(results.problems, self.evaluator.data.log_problem)
         has_enough = bool(found) or state == "current"
         if problem:
             state, notice = "failed", f"Incidents cannot be evaluated: {problem}."
@@ -373,8 +374,8 @@ class IncidentListing:
             done = self.evaluator.data.progress(self.evaluator.health.backlog_spans)
             progress = f" ({done:.0%} done)" if self.evaluator.is_behind else ""
             notice = f"The evaluation has not caught up with the spans{progress}, so incidents may be missing."
-        elif results.problems:
-            notice = f"An internal error stopped {listed(results.problems)}, so incidents may be missing or incomplete. The stack's log has the details."
+        elif missing:
+            notice = missing
         elif len(found) > MAX_INCIDENTS:
             notice = f"Only {MAX_INCIDENTS} of {len(found):,} incidents are listed; narrow the time range."
         elif found and state == "too_little_data":
@@ -394,7 +395,7 @@ class IncidentListing:
         holds.sort(key=lambda e: (not e["active"], -int(e["startTimeUnixNano"])))
         if len(holds) > MAX_INCIDENTS and not notice:
             notice = f"Only {MAX_INCIDENTS} of {len(holds):,} holds are listed; narrow the time range."
-        is_complete = is_current and not (problem or results.problems)
+        is_complete = is_current and not (problem or missing)
         return {
             "incidents": bodies,
             "holds": holds[:MAX_INCIDENTS],
@@ -451,6 +452,14 @@ def _one_per_symptom(held: Sequence[tuple[Change, Hold]]) -> list[tuple[Change, 
 def _reaches(hold: schemas.Hold, first_ns: int) -> bool:
     """Return whether a hold that is no longer active applied at or after a time."""
     return int(hold["endTimeUnixNano"] or hold["untilUnixNano"]) >= first_ns
+
+
+def _missing_parts(stopped: Sequence[str], log_problem: str) -> str:
+    if stopped:
+        return f"An internal error stopped {listed(stopped)}, so incidents may be missing or incomplete. The stack's log has the details."
+    if log_problem:
+        return f"Log records cannot be read ({log_problem}). Incidents are still found from spans, but logged errors and reasons may be missing."
+    return ""
 
 
 def _blind_spots(silences: Sequence[tuple[Change, Hold]], early_spans: int) -> str:

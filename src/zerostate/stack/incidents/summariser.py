@@ -8,6 +8,7 @@ from typing import Final, TypeAlias, final
 
 import numpy as np
 
+from zerostate.errors import QueryDeadlineError
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.feed import FIRST_SEQUENCE, FeedEntry, FeedState
 from zerostate.stack.derived.limits import LIVE_S, SLICE_S
@@ -329,7 +330,11 @@ class Summariser:
         counts = {
             n: e.errors for n, e in entries if e.errors and due[0] <= n <= due[-1]
         }
-        summaries = await summarise_errors(logs, due, counts)
+        try:
+            summaries = await summarise_errors(logs, due, counts)
+        except QueryDeadlineError:
+            # They remain pending, and `DerivedData.log_problem` reports the cause.
+            return False
         old = {number: known.get(number, Minute(stored_s=now_s)) for number in due}
         new = {n: each._replace(logs=counts.get(n, 0)) for n, each in old.items()}
         await asyncio.to_thread(self._store_events, LOGS, new, summaries)
