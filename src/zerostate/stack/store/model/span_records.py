@@ -8,6 +8,7 @@ from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.reading.columns.spans import SpanRecord, Spans
 from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.schedules import schedule_of
 from zerostate.trace_analysis.reading.shape import Shape
 
 
@@ -23,17 +24,19 @@ def records_of(rows: Iterable[StoredSpan]) -> list[SpanRecord]:
         span, failed = row.span, row.span.status.code == StatusCode.ERROR
         if id(row.origin) not in origins:
             origins[id(row.origin)] = _origin(row.origin)
+        facts = facts_of(row)
         return SpanRecord(
             span.trace_id,
             span.span_id,
             span.parent_span_id,
             span.start_ns,
             span.end_ns,
-            Shape.of_facts(facts_of(row)),
+            Shape.of_facts(facts),
             origins[id(row.origin)],
             failed,
             weight_of(span.trace_state),
             [(link.trace_id, link.span_id) for link in span.links],
+            schedule_of(span.kind, facts.attributes, span.start_ns, span.duration_ns),
         )
 
     return list(map(record, list(rows)))

@@ -39,6 +39,10 @@ from zerostate.trace_analysis.reading.tables.role_keys import (
     GRAPHQL_PATH,
     ROLE_KEYS,
 )
+from zerostate.trace_analysis.reading.tables.schedule_keys import (
+    NUMBER_KEYS,
+    SCHEDULE_KEYS,
+)
 
 SERVER_KEYS: Final = (
     *(
@@ -64,7 +68,7 @@ SPAN_KEYS: Final = tuple(
             *(*keys.CODE_FILE, *keys.CODE_LINE, *keys.CODE_FUNCTION),
             *keys.NETWORK_KEYS.values(),
             *senders.SUCCESS_MARKS,
-            *keys.RETRY_REASON,
+            *SCHEDULE_KEYS,
             *SERVER_KEYS,
         )
     )
@@ -146,7 +150,11 @@ def distinct_facts(
     spans: pa.Table, facts: Mapping[str, pa.ChunkedArray], readers: Readers
 ) -> tuple[Array, Iterator[dict[str, Any]]]:
     """Like `distinct_rows`, with the fields ``kind``, ``is_root``, ``is_ok`` and ``duration_ns`` added."""
-    present = {k: each for k, each in facts.items() if each.null_count < len(each)}
+    present = {
+        key: each
+        for key, each in facts.items()
+        if each.null_count < len(each) and key not in NUMBER_KEYS
+    }
     wanted = {key: readers.of(key) for key in present.keys() & senders.THROWN}
     has_thrown = np.zeros(len(spans), bool)
     for key in wanted:

@@ -37,8 +37,10 @@ from zerostate.trace_analysis.reading.columns.spans import (
     span_keys,
 )
 from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.schedules import Schedule, schedule_of
 from zerostate.trace_analysis.reading.shape import Shape
 from zerostate.trace_analysis.reading.standard_form import SpanFacts
+from zerostate.trace_analysis.reading.tables.schedule_keys import SCHEDULE_KEYS
 from zerostate.units import NS_PER_S
 
 MAX_SAMPLED_SPANS: Final = 1_000_000
@@ -160,6 +162,7 @@ def convert(
         rows["time_s"] = table["duration_ns"].to_numpy() / NS_PER_S
         rows["failed"] = table["status"].to_numpy() == StatusCode.ERROR
         rows["weight"], rows["origin"] = weights, origins[0]
+        rows["due_in_s"], rows["retry_in_s"] = _schedules(table, facts)
         rows["shape"], distinct = distinct_facts(table, facts, readers)
         fits_cache = rows["shape"].max() < _MAX_CACHED_SHAPES
         shape_of = _cached_shape if fits_cache else _shape
@@ -169,6 +172,27 @@ def convert(
         ids = (each.to_pylist() for each in links.flatten().flatten()[:2])
         linked = keys_of(list(zip(*ids, strict=True)))
         return Converted(rows, shapes, origins[1], np.column_stack([owners, linked]))
+
+
+def _schedules(table: pa.Table, facts: Mapping[str, pa.ChunkedArray]) -> Array:
+    """Return a row for each field of `Schedule`. Unlike shapes, no two spans share one."""
+    found = np.full((len(table), len(Schedule._fields)), np.nan)
+    present = {
+        key: column
+        for key in SCHEDULE_KEYS
+        if (column := facts.get(key)) is not None and column.null_count < len(column)
+    }
+    if present:
+        has_value = [each.is_valid().to_numpy() for each in present.values()]
+        at = np.flatnonzero(np.any(has_value, axis=0))
+        kinds, starts_ns, durations_ns = (
+            table[name].to_numpy()[at].tolist()
+            for name in ("kind", "start_ns", "duration_ns")
+        )
+        texts = (e.take(at).cast(pa.string()).to_pylist() for e in present.values())
+        values = (dict(zip(present, e, strict=True)) for e in zip(*texts, strict=True))
+        found[at] = list(map(schedule_of, kinds, values, starts_ns, durations_ns))
+    return found.T
 
 
 def joined(parts: Sequence[Converted]) -> Spans:

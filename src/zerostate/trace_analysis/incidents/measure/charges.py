@@ -69,6 +69,7 @@ CHARGE: Final = np.dtype(
             (name, "?")
             for name in ("is_background", "lacks_caller", "is_named_by_callee")
         ),
+        *(("is_scheduled", "?"), ("due_in_s", "f4")),
     ],
     align=True,
 )
@@ -86,6 +87,9 @@ rejection originated, ``is_orphan`` if an inner span lacks its parent, ``is_job`
 that serves no request or message, ``lacks_caller`` for a server span whose parent is missing
 or is an orphan, and ``is_open_ended`` if it waits for a stream or a model.
 ``is_named_by_callee`` marks a proxy's request, which users know by the route that served it.
+
+If a row of `Signal.QUEUE` or `Signal.RECEIPT` has ``is_scheduled``, its message is due
+``due_in_s`` after ``start_s``.
 """
 
 

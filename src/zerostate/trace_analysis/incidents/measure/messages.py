@@ -6,9 +6,14 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
+from zerostate.trace_analysis.incidents.measure.due_times import (
+    possible_delays_s,
+    scheduled_delays_s,
+)
 from zerostate.trace_analysis.incidents.measure.scales import MAX_LEVEL, WAIT
 from zerostate.trace_analysis.incidents.measure.summaries import (
     CELL,
+    DUE,
     Summary,
     concatenate,
     last_starts_s,
@@ -24,6 +29,12 @@ MAX_WAIT_S: Final = 180
 CONTEXT_MINUTES: Final = 4 * MAX_WAIT_S // 60
 """The minutes on each side that the cells of a minute depend on."""
 
+_MAX_DELAY_S: Final = MAX_WAIT_S
+"""A message that is scheduled for later has no cell, which would depend on too distant minutes."""
+
+_MAX_AGE_S: Final = 3 * MAX_WAIT_S
+"""A consumer that starts later after its message was sent is too distant to reveal its schedule."""
+
 _BUSY_RATIO: Final = 4
 """A consumer is reported only when it has finished, after up to this many usual durations."""
 
@@ -33,7 +44,8 @@ def with_queue_cells(
 ) -> dict[int, Summary]:
     """Match sent messages with their consumers, and add the queue waits to each minute's summary.
 
-    Only minutes with messages are returned.
+    Only minutes that have messages, or have or had waits, are returned. The wait of a
+    scheduled message starts when it is due.
 
     An unconsumed message has `MAX_LEVEL` and no time if it may never have had a traced
     consumer: it cannot open a change, but keeps one open. Cells of `Signal.RECEIPT` count
@@ -42,11 +54,12 @@ def with_queue_cells(
     summary = Summary.join(list(minutes.values()))
     is_replaced = summary.has_signal(Signal.QUEUE, Signal.RECEIPT)
     others = summary.cells[~is_replaced[summary.cells["series"]]]
-    times_s = summary.messages["start_s"] + summary.messages["delay_s"]
-    order = np.lexsort((summary.messages["span"], times_s))
-    rows, times_s = summary.messages.take(order), times_s[order]
+    rows, delays_s = _when_due(summary)
+    times_s = rows["start_s"] + rows["delay_s"]
+    order = np.lexsort((rows["span"], times_s))
+    rows, times_s = rows.take(order), times_s[order]
     is_sent = summary.has_signal(Signal.QUEUE)[rows["series"]]
-    sent, sent_s = rows[is_sent], times_s[is_sent]
+    sent, sent_s, delays_s = rows[is_sent], times_s[is_sent], delays_s[order][is_sent]
     receipts, received_s = rows[~is_sent], times_s[~is_sent]
     # Of several deliveries of a message, the first ends its wait.
     keys, firsts = np.unique(receipts["span"], return_index=True)
@@ -72,7 +85,7 @@ def with_queue_cells(
         at = np.flatnonzero(sent["series"] == code)
         cells[at] = _with_unconsumed(
             cells[at],
-            (sent_s[at], ends_s[at]),
+            (sent_s[at], ends_s[at], delays_s[at]),
             receipts.take(found[at][found[at] >= 0]),
             (receipts["series"][is_stray], received_s[is_stray]),
         )
@@ -85,7 +98,30 @@ def with_queue_cells(
     edges["series"], edges["level"] = encode(new, series)[groups.reshape(-1)], 0
     merged = merge_cells(concatenate([cells, edges]), STEP_S)
     complete = Summary(list(series), concatenate([others, merged]), summary.messages)
-    return {number: each for number, each in complete.split(60) if len(each.messages)}
+    replaced = summary.cells["start_s"][is_replaced[summary.cells["series"]]]
+    starts_s = np.concatenate([summary.messages["start_s"], cells["start_s"], replaced])
+    numbers = set(np.unique(starts_s // 60).tolist())
+    return {number: each for number, each in complete.split(60) if number in numbers}
+
+
+def _when_due(summary: Summary) -> tuple[Array, Array]:
+    """Return the messages and receipts, with each message moved to its due time, and by how much."""
+    rows = summary.messages
+    is_due = rows["request"] == DUE
+    if not is_due.any():
+        return rows, np.zeros(len(rows))
+    due, rows = rows[is_due], rows[~is_due]
+    at = np.flatnonzero(summary.has_signal(Signal.QUEUE)[rows["series"]])
+    keys, sent_s = rows["span"][at], rows["start_s"][at] + rows["delay_s"][at]
+    ages_s = due["start_s"] - np.append(sent_s, -np.inf)[find(keys, due["span"])]
+    due = due[ages_s <= _MAX_AGE_S]
+    delays_s = np.zeros(len(rows))
+    delays_s[at] = scheduled_delays_s(
+        keys, sent_s, due["span"], due["start_s"] + due["delay_s"]
+    )
+    rows["start_s"] += delays_s
+    is_near = delays_s <= _MAX_DELAY_S
+    return rows[is_near], delays_s[is_near]
 
 
 def _edge(queue: Series, consumer: Series) -> Series:
@@ -94,19 +130,20 @@ def _edge(queue: Series, consumer: Series) -> Series:
 
 def _with_unconsumed(
     cells: Array,
-    times_s: tuple[Array, Array],
+    times_s: tuple[Array, Array, Array],
     consumers: Array,
     strays: tuple[Array, Array],
 ) -> Array:
     """Set the waiting time of a queue's unconsumed messages, if their consumer is overdue.
 
     Args:
-        cells: The messages, in the order of sending.
-        times_s: When each was sent, and until when there is telemetry to judge it.
+        cells: The messages, in the order in which they were due.
+        times_s: When each was due, until when there is telemetry to judge it, and its
+            scheduled delay, if that is known.
         consumers: The receipts of those that were consumed.
         strays: The series and times of the receipts of unknown messages.
     """
-    sent_s, ends_s = times_s
+    sent_s, ends_s, delays_s = times_s
     is_consumed = cells["is_timed"] > 0
     consumed_s = sent_s[is_consumed]
     following = np.searchsorted(consumed_s, sent_s)
@@ -125,7 +162,9 @@ def _with_unconsumed(
     unseen_s = EXPORT_DELAY_S + _BUSY_RATIO * (busy_s[last] - busy_s[first]) / (
         last - first
     )
-    is_overdue = (2 * (last - first) >= offered) & (ends_s[at] - sent_s[at] > unseen_s)
+    possible_s = possible_delays_s(delays_s[is_consumed], first, last)
+    waits_s = ends_s[at] - sent_s[at] - possible_s * (delays_s[at] == 0)
+    is_overdue = (2 * (last - first) >= offered) & (waits_s > unseen_s)
     # A consumer of unknown messages is sampled independently of its producer.
     codes = consumers["series"][last - 1]
     for code in np.unique(codes):
@@ -133,6 +172,6 @@ def _with_unconsumed(
         bounds = np.searchsorted(stray_s, sent_s[at] + [[-MAX_WAIT_S], [MAX_WAIT_S]])
         is_overdue &= (codes != code) | (bounds[0] == bounds[1])
     at = at[is_overdue]
-    cells["time_s"][at], cells["is_timed"][at] = ends_s[at] - sent_s[at], True
+    cells["time_s"][at], cells["is_timed"][at] = waits_s[is_overdue], True
     cells["level"][at] = WAIT.level(cells["time_s"][at])
     return cells

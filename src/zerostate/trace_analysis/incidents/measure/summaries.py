@@ -69,7 +69,10 @@ MESSAGE: Final = np.dtype(
 """The fields of a `CHARGE` of `Signal.QUEUE` or `Signal.RECEIPT` that join the two.
 
 The message is sent or received ``delay_s`` after ``start_s``, the start of its request.
+If ``request`` is `DUE`, the row instead has the time at which the message is due.
 """
+
+DUE: Final = 0
 
 NO_CELLS: Final = np.empty(0, CELL)
 NO_MESSAGES: Final = np.empty(0, MESSAGE)
@@ -261,7 +264,13 @@ def summarise(charges: Charges) -> Summary:
         messages[name] = rows[name][is_message]
     messages["delay_s"] = messages["start_s"] - rows["request_start_s"][is_message]
     messages["start_s"] = rows["request_start_s"][is_message]
-    return Summary(list(series), merge_cells(cells, STEP_S), messages)
+    is_scheduled = rows["is_scheduled"][is_message]
+    due = messages[is_scheduled]
+    due["request"] = DUE
+    due["delay_s"] += rows["due_in_s"][is_message][is_scheduled]
+    return Summary(
+        list(series), merge_cells(cells, STEP_S), concatenate([messages, due])
+    )
 
 
 def with_shared_operations(charges: Charges) -> Charges:

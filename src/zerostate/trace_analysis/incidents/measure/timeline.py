@@ -14,6 +14,7 @@ from zerostate.trace_analysis.incidents.measure.charges import (
     Signal,
     is_running,
 )
+from zerostate.trace_analysis.incidents.measure.due_times import scheduled_delays_s
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     EXPORT_DELAY_S,
@@ -70,12 +71,26 @@ def _with_database(wait: Series, calls: Collection[Series]) -> Series:
     return wait._replace(subsystem=subsystem, server=server)
 
 
+def _delays_s(charges: Charges) -> Array:
+    """Return the scheduled delay of each row that is a sent message, and 0 for the others."""
+    rows = charges.rows
+    delays_s, due = np.zeros(len(rows)), rows[rows["is_scheduled"]]
+    if len(due):
+        at = np.flatnonzero(charges.has_signal(Signal.QUEUE))
+        due_s = due["start_s"] + due["due_in_s"]
+        delays_s[at] = scheduled_delays_s(
+            rows["span"][at], rows["start_s"][at], due["span"], due_s
+        )
+    return delays_s
+
+
 @final
 class Timeline:
     """A table of what each request spent on each subsystem, sorted by series and start time.
 
     A call without a server span belongs to the service that otherwise responds at its
     address. Its time is unknown, like the wait of a message whose consumer was not recorded.
+    The row of a scheduled message starts when it is due.
 
     Attributes:
         end_s: The time up to which the rows are complete.
@@ -136,13 +151,16 @@ class Timeline:
         self.sources = dict(zip(charges.series, new_codes.tolist(), strict=True))
         self.display_names = shown
         codes = new_codes[charges.rows["series"]]
-        order = np.argsort(charges.rows["start_s"], kind="stable")
+        delays_s = _delays_s(charges)
+        starts_s = charges.rows["start_s"] + delays_s
+        order = np.argsort(starts_s, kind="stable")
         narrow = np.uint16 if len(self.series) <= 2**16 else np.int32
         order = order[np.argsort(codes[order].astype(narrow), kind="stable")]
         rows = self.rows = charges.rows.take(order)
-        rows["series"] = codes[order]
+        rows["series"], rows["start_s"] = codes[order], starts_s[order]
+        rows["request_start_s"] += delays_s[order]
         self._bounds = np.searchsorted(codes[order], np.arange(len(self.series) + 1))
-        self.end_s = float(rows["start_s"].max(initial=0))
+        self.end_s = float(charges.rows["start_s"].max(initial=0))
         transits = self.of_signal(Signal.TRANSIT)
         unanswered = transits[rows["callee"][transits] < 0]
         rows["time_s"][unanswered] = np.nan
@@ -151,7 +169,7 @@ class Timeline:
             rows["caller"][running] = np.append(
                 rows["request"][unanswered], np.uint64(0)
             )[at]
-        self._join_messages()
+        self._join_messages(delays_s[order])
 
     def indexes(self, code: int) -> Array:
         return np.arange(*self._bounds[code : code + 2])
@@ -208,7 +226,7 @@ class Timeline:
         found: Array = self.requests[at[self._request_keys[at] == keys]]
         return self.rows.take(found)
 
-    def _join_messages(self) -> None:
+    def _join_messages(self, delays_s: Array) -> None:
         rows, receipts = self.rows, self.of_signal(Signal.RECEIPT)
         # Of several deliveries of a message, the first ends its wait.
         receipts = receipts[np.argsort(rows["start_s"][receipts], kind="stable")]
@@ -230,7 +248,11 @@ class Timeline:
                 if len(waiting) * share >= MIN_AFFECTED:
                     # A consumer is reported only after it has finished.
                     unseen_s = EXPORT_DELAY_S + consumers["request_time_s"].max()
+                    # Often only the consumer records a schedule.
+                    own_s = delays_s[self.indexes(code)]
+                    is_unknown = own_s[consumed[-1] + 1 :] == 0
                     waits_s = self.end_s - waiting["start_s"]
+                    waits_s -= own_s[consumed].max() * is_unknown
                     waiting["time_s"] = np.where(waits_s > unseen_s, waits_s, np.nan)
 
 

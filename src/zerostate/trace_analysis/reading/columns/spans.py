@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple, Self, TypeAlias
 import numpy as np
 
 from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.schedules import UNSCHEDULED, Schedule
 from zerostate.trace_analysis.reading.shape import Shape
 from zerostate.trace_analysis.reading.span_kind import Kind
 from zerostate.units import NS_PER_S
@@ -29,11 +30,13 @@ SPAN: Final = np.dtype(
         *((name, "f8") for name in ("start_s", "time_s")),
         *(("weight", "f4"), ("shape", "i4"), ("origin", "i4"), ("failed", "?")),
         ("has_error_status", "?"),
+        *((name, "f4") for name in Schedule._fields),
     ],
     align=True,
 )
 """``key`` and ``parent`` are results of `span_keys`; ``weight`` is the sampling weight.
-Unlike ``has_error_status``, ``failed`` excludes rejections and includes implied failures."""
+Unlike ``has_error_status``, ``failed`` excludes rejections and includes implied failures.
+The last fields are those of `Schedule`."""
 
 _MAX_DEPTH_BITS: Final = 14
 _MAX_WEIGHT: Final = 2**30
@@ -56,6 +59,7 @@ class SpanRecord(NamedTuple):
     failed: bool = False
     weight: float = 1
     links: Sequence[tuple[bytes, bytes]] = ()
+    schedule: Schedule = UNSCHEDULED
 
 
 class Spans(NamedTuple):
@@ -88,6 +92,8 @@ class Spans(NamedTuple):
         rows["time_s"] = [(span.end_ns - span.start_ns) / NS_PER_S for span in spans]
         rows["weight"] = [span.weight for span in spans]
         rows["failed"] = [span.failed for span in spans]
+        rows["due_in_s"] = [span.schedule.due_in_s for span in spans]
+        rows["retry_in_s"] = [span.schedule.retry_in_s for span in spans]
         rows["shape"] = [shapes.setdefault(span.shape, len(shapes)) for span in spans]
         rows["origin"] = [origins.setdefault(s.origin, len(origins)) for s in spans]
         owners = np.repeat(rows["key"], [len(span.links) for span in spans])

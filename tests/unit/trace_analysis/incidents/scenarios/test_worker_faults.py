@@ -5,9 +5,10 @@ import asyncio
 import pytest
 
 from kit.stack.incidents import body_of, causes, mechanism, seconds, watched
+from kit.stack.jobs import Jobs
 from kit.stack.reasons import call, examine, thrown
 from kit.stack.recording import MYSQL, Recording, records
-from zerostate.stack.otlp import Link, SpanKind
+from zerostate.stack.otlp import SpanKind
 
 _QUEUES = ("carts", "exports", "mails")
 _FAULT = range(300, 420)
@@ -20,36 +21,6 @@ _TRACINGS = pytest.mark.parametrize(
 )
 
 
-class _Jobs(Recording):
-    """A web service that sends messages, and the service that consumes them."""
-
-    def __init__(self, *, is_linked=False, weight=1):
-        super().__init__()
-        self._is_linked, self._weight = is_linked, weight
-
-    def send(self, at_s, queue="carts", time_s=0.02, error=None, result_s=0):
-        top = self.add(
-            f"web POST /{queue}", at_s, time_s, weight=self._weight, error=error
-        )
-        if result_s:
-            facts = {"db.system": "redis", "db.statement": "GET result"}
-            call(self, top, "web GET", result_s, delay_s=0.005, facts=facts)
-        facts = {"messaging.system": "x", "messaging.destination.name": queue}
-        fields = {"kind": SpanKind.PRODUCER, "facts": facts, "error": error}
-        return self.add("web send", at_s + 0.001, 0.002, parent=top, **fields)
-
-    def run(self, message, at_s, time_s=0.05, name="job", instance="a", **fields):
-        fields["resource"] = {"service.instance.id": instance}
-        if self._is_linked:
-            link = Link(trace_id=message.trace_id, span_id=message.span_id)
-            fields["links"] = [link]
-        else:
-            fields["parent"] = message
-        return self.add(
-            f"worker {name}", at_s, time_s, kind=SpanKind.CONSUMER, **fields
-        )
-
-
 def _only(spans, now_s=1_000):
     found = spans.incidents(now_s)
     assert len(found) == 1, [each["summary"] for each in found]
@@ -58,7 +29,7 @@ def _only(spans, now_s=1_000):
 
 def _stop(drain_s=30, slowdown_s=0, send=lambda _at_s: {}, **options):
     """Return workers that run nothing during `_FAULT`, and then catch up."""
-    spans, end_s = _Jobs(**options), _FAULT.stop + drain_s
+    spans, end_s = Jobs(**options), _FAULT.stop + drain_s
     for at_s in _TIMES:
         message = spans.send(at_s, _QUEUES[at_s % 3], **send(at_s))
         is_late = _FAULT.start <= at_s < end_s
@@ -74,7 +45,7 @@ def _stop(drain_s=30, slowdown_s=0, send=lambda _at_s: {}, **options):
 
 @pytest.mark.parametrize("sender_s", [0.02, 0.5], ids=["ends first", "waits"])
 def test_failed_job_counts_whenever_its_sender_ends(sender_s):
-    spans = _Jobs()
+    spans = Jobs()
     for at_s in _TIMES:
         error = "KeyError: 'region'" if at_s in _FAULT else None
         spans.run(spans.send(at_s, time_s=sender_s), at_s + 0.01, error=error)
@@ -87,7 +58,7 @@ def test_failed_job_counts_whenever_its_sender_ends(sender_s):
 
 @pytest.mark.parametrize("is_resent", [False, True], ids=["redelivered", "sent anew"])
 def test_job_has_the_outcome_of_its_last_attempt(is_resent):
-    spans = _Jobs()
+    spans = Jobs()
     for at_s in _TIMES:
         message = spans.send(at_s)
         errors = ["boom", "boom", "boom" if at_s % 4 else None]
@@ -104,7 +75,7 @@ def test_job_has_the_outcome_of_its_last_attempt(is_resent):
 
 
 def test_messages_of_one_batch_are_no_attempts_of_one_job():
-    spans = _Jobs()
+    spans = Jobs()
     for at_s in _TIMES:
         message = spans.send(at_s)
         for number in range(2):
@@ -127,7 +98,7 @@ def test_messages_of_one_batch_are_no_attempts_of_one_job():
 def test_failed_jobs_of_one_sending_span_are_joined_only_if_they_look_like_attempts(
     count, interval_s, time_s, expected
 ):
-    spans = _Jobs()
+    spans = Jobs()
     for at_s in _TIMES:
         spans.run(spans.send(at_s), at_s + 0.01)
     for at_s in _FAULT[::10]:
@@ -143,7 +114,7 @@ def test_failed_jobs_of_one_sending_span_are_joined_only_if_they_look_like_attem
     [("send", "carts", 0), ("send", "mails", 60), ("notify", "carts", 60)],
 )
 def test_attempt_that_sent_its_message_anew_is_not_final(name, queue, failed):
-    spans = _Jobs()
+    spans = Jobs()
     for at_s in _TIMES:
         error = "boom" if at_s in _FAULT else None
         job = spans.run(spans.send(at_s), at_s + 0.01, error=error)
@@ -236,7 +207,7 @@ def test_route_that_sends_nothing_belongs_to_a_stop_only_from_its_start(
 
 
 def test_senders_that_are_far_slower_than_their_messages_do_not_wait_for_them():
-    spans = _Jobs()
+    spans = Jobs()
     for at_s in _TIMES:
         message = spans.send(at_s, time_s=30 if at_s in _FAULT[40:] else 0.02)
         spans.run(message, at_s + 0.01 + 6 * (at_s in _FAULT))
@@ -245,7 +216,7 @@ def test_senders_that_are_far_slower_than_their_messages_do_not_wait_for_them():
 
 
 def test_backlogs_of_the_same_workers_at_different_times_are_separate():
-    spans = _Jobs()
+    spans = Jobs()
     for at_s in _TIMES:
         for queue, late in (("carts", range(300, 360)), ("mails", range(400, 460))):
             spans.run(spans.send(at_s, queue), at_s + 0.01 + 10 * (at_s in late))
@@ -255,7 +226,7 @@ def test_backlogs_of_the_same_workers_at_different_times_are_separate():
 
 def _stop_and_backlog(slow_s=0.5):
     """Return a sample in which only one prompt message separates two faults."""
-    spans = _Jobs(weight=4)
+    spans = Jobs(weight=4)
     for at_s in (*range(0, 430, 5), 460, *range(500, 900, 5)):
         begin_s = at_s + 0.01 + 20 * (500 <= at_s < 600)
         if at_s in range(300, 430):
@@ -280,7 +251,7 @@ def test_harmless_slowdown_of_workers_across_two_backlogs_is_no_further_incident
 
 @pytest.mark.parametrize(("weight", "count"), [(4, 1), (1, 2)])
 def test_logs_of_a_sender_may_precede_the_sampled_failures_of_its_jobs(weight, count):
-    spans = _Jobs(weight=weight)
+    spans = Jobs(weight=weight)
     for at_s in range(0, 700, 5):
         error = "boom" if at_s in _FAULT else None
         spans.run(spans.send(at_s), at_s + 0.01, error=error)
@@ -295,7 +266,7 @@ def test_workers_that_are_slow_while_they_catch_up_are_no_further_incident():
 
 
 def test_job_that_occupies_the_workers_is_the_reason_of_their_backlog():
-    spans, free_s = _Jobs(), 0
+    spans, free_s = Jobs(), 0
     for at_s in _TIMES:
         is_export = at_s % 30 == 0
         message = spans.send(at_s, "exports" if is_export else "carts")
@@ -315,7 +286,7 @@ def test_job_that_occupies_the_workers_is_the_reason_of_their_backlog():
 
 
 def test_backlogs_of_running_workers_in_several_queues_are_one_incident():
-    spans = _Jobs()
+    spans = Jobs()
     for at_s in _TIMES:
         wait_s = min(at_s - _FAULT.start, _FAULT.stop - at_s) / 3 * (at_s in _FAULT)
         spans.run(spans.send(at_s, _QUEUES[at_s % 3]), at_s + wait_s + 0.003)
@@ -327,7 +298,7 @@ def test_backlogs_of_running_workers_in_several_queues_are_one_incident():
 
 
 def test_stop_that_follows_a_backlog_escalates_its_incident():
-    spans = _Jobs()
+    spans = Jobs()
     for at_s in range(0, 900, 2):
         message = spans.send(at_s)
         if at_s < 420:
@@ -348,7 +319,7 @@ def test_stop_that_follows_a_backlog_escalates_its_incident():
 
 def _kept_messages(successor="b", **options):
     """Return two workers, of which `b` keeps six messages until the end of `_FAULT`."""
-    spans = _Jobs(**options)
+    spans = Jobs(**options)
     for at_s in _TIMES:
         message, instance = spans.send(at_s), "ab"[at_s // 2 % 2]
         if instance == "b" and at_s in _FAULT[:24]:
@@ -388,7 +359,7 @@ def test_successor_of_a_dead_worker_is_not_blamed_for_its_messages():
 def test_messages_that_cannot_reach_any_queue_are_an_outage_of_the_broker(
     error, expected
 ):
-    spans = _Jobs()
+    spans = Jobs()
     for at_s in _TIMES:
         if at_s in _FAULT:
             spans.send(at_s, _QUEUES[at_s % 3], error=error)

@@ -49,9 +49,11 @@ from zerostate.trace_analysis.reading.tables.dialects import (
     EVENT_PREFIX,
 )
 from zerostate.trace_analysis.reading.tables.role_keys import PROCESS
+from zerostate.trace_analysis.reading.tables.schedule_keys import NUMBER_KEYS
 
-_SUFFIXES: Final = {**dict.fromkeys(PROCESS, "b"), ERROR_FLAG: "bs"}
-"""The types of the flags. Other attributes are strings or integers."""
+_FLAGS: Final = {**dict.fromkeys(PROCESS, "b"), ERROR_FLAG: "bs"}
+_SUFFIXES: Final = _FLAGS | dict.fromkeys(NUMBER_KEYS, "sid")
+"""The types of the flags and the times. Other attributes are strings or integers."""
 
 _ATTRIBUTES: Final = {
     key: [column_name(key, suffix) for suffix in _SUFFIXES.get(key, "si")]
@@ -177,7 +179,8 @@ def _first_text(sources: list[pa.ChunkedArray], is_wanted: Array) -> pa.ChunkedA
 
 def _members(objects: pa.Array, key: str, is_wanted: Array) -> pa.ChunkedArray:
     """Return the member `key` of JSON objects as a string."""
-    value = '"?true"?' if key in _SUFFIXES else r'"(?:[^"\\]|\\.)*"|-?\d+'
+    number = r"-?\d[\d.eE+-]*" if key in NUMBER_KEYS else r"-?\d+"
+    value = '"?true"?' if key in _FLAGS else rf'"(?:[^"\\]|\\.)*"|{number}'
     pattern = rf'[{{,]"{re.escape(key)}":(?P<value>{value})[,}}]'
     is_wanted = is_wanted & objects.is_valid().to_numpy(zero_copy_only=False)
     found = pc.struct_field(
