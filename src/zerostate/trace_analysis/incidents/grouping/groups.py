@@ -14,6 +14,9 @@ from zerostate.trace_analysis.incidents.grouping.harmless import hold_rule_of
 from zerostate.trace_analysis.incidents.grouping.periods import (
     cut_into_periods,
 )
+from zerostate.trace_analysis.incidents.grouping.reconnection import (
+    with_disconnected_workers,
+)
 from zerostate.trace_analysis.incidents.impact.losses import (
     Loss,
     losses_of,
@@ -53,6 +56,7 @@ def groups_of(
     }
     suspects = search(timeline, list(periods), meters)
     groups = join_backlogs(timeline, _by_cause(timeline, suspects, periods))
+    groups = with_disconnected_workers(timeline, groups)
     groups = [
         with_blamed_workers(timeline, e) for e in attach_consequences(timeline, groups)
     ]

@@ -113,7 +113,10 @@ def _covers(incident: Incident) -> Iterator[tuple[str, _Cover]]:
     counted = {each.service.rpartition("/")[2] for each in incident.operations}
     for change in incident.changes:
         series, effect, *_ = change.track
-        if not (change.is_secondary or series.service.rpartition("/")[2] in counted):
+        is_counted = series.service.rpartition("/")[2] in counted
+        # A backlog counts the jobs of its workers, but not their failed polls.
+        is_poll = main.is_backlog and effect is Effect.FAILING
+        if not change.is_secondary and (is_poll or not is_counted):
             yield (
                 series.service,
                 cover._replace(

@@ -151,8 +151,9 @@ def _with_unconsumed(
     previous_s = np.append(-np.inf, consumed_s)[following]
     is_in_pause = np.minimum(next_s, ends_s) - previous_s > MAX_WAIT_S
     cells["level"][~is_consumed & is_in_pause] = MAX_LEVEL
-    # If a later message was consumed, this one's consumer was merely not recorded.
-    is_waiting = ~is_consumed & (next_s > sent_s + MAX_WAIT_S)
+    # If a later message was consumed in time, this one's consumer was merely not recorded.
+    taken_s = np.append(consumed_s + cells["time_s"][is_consumed], np.inf)[following]
+    is_waiting = ~is_consumed & (taken_s > sent_s + MAX_WAIT_S)
     at = np.flatnonzero(is_waiting & (sent_s - previous_s <= 2 * MAX_WAIT_S))
     last, previous_s = following[at], previous_s[at]
     first = np.searchsorted(consumed_s, previous_s - MAX_WAIT_S)

@@ -90,7 +90,7 @@ class Timeline:
 
     A call without a server span belongs to the service that otherwise responds at its
     address. Its time is unknown, like the wait of a message whose consumer was not recorded.
-    The row of a scheduled message starts when it is due.
+    The row of a scheduled message starts when it is due, and only it has ``is_scheduled``.
 
     Attributes:
         end_s: The time up to which the rows are complete.
@@ -159,6 +159,7 @@ class Timeline:
         rows = self.rows = charges.rows.take(order)
         rows["series"], rows["start_s"] = codes[order], starts_s[order]
         rows["request_start_s"] += delays_s[order]
+        rows["is_scheduled"] = delays_s[order] > 0
         self._bounds = np.searchsorted(codes[order], np.arange(len(self.series) + 1))
         self.end_s = float(charges.rows["start_s"].max(initial=0))
         transits = self.of_signal(Signal.TRANSIT)
