@@ -193,6 +193,7 @@ fields:
   RankedQuery.spanId: the slowest call
   QueryEndpoint.operation: empty for calls outside requests
   Edge.condition: TraceQL condition for the spans that name the topic or one of up to 3 `peers`; may be empty
+  retries: "metrics of the [attempts of jobs that were retried](requests.md#retried-jobs), which the other figures omit"
   sessions: "metrics of its [WebSockets](requests.md#sessions) that have ended, which the other figures omit"
   rootOperations: the operations by which a service without incoming calls is measured
   statementKeys: the attributes that hold a database statement, in order of precedence

@@ -24,6 +24,7 @@ from zerostate.units import NS_PER_S
 PRECISION: Final = {"estimated": "about ", "lower_bound": "at least "}
 _NOTES: Final = {
     "job": "failed job",
+    "retried": "retried",
     "handled": "handled",
     "background": "in the background",
     "regressed": "regression",

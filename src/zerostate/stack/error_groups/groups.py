@@ -34,7 +34,7 @@ _MAX_QUERY_SIGNATURES: Final = 3
 _MAX_OPERATIONS: Final = 2
 _MAX_ENDPOINTS: Final = 10
 _MAX_HASHES: Final = 5
-_IMPACTS: Final = ("request", "job", "logged", "handled", "background")
+_IMPACTS: Final = ("request", "job", "logged", "retried", "handled", "background")
 
 _UNKNOWN_ERROR_TYPE: Final = "_OTHER"
 """OpenTelemetry's placeholder for ``error.type``, which stands in for a missing message."""

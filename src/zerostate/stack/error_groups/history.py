@@ -48,7 +48,7 @@ _PAST_EFFORT: Final = 10
 
 _UPKEEP_INTERVAL_S: Final = 60
 
-_REVISION: Final = 7
+_REVISION: Final = 8
 """Raise it if the rules of grouping or the fields of `Failures` change."""
 
 

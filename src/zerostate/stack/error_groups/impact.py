@@ -73,12 +73,17 @@ def consequence_of(
         # The jobs of a worker lack their parent while the span of its process is open.
         is_job = top.status == StatusCode.ERROR and top.kind != SpanKind.CLIENT
         return Consequence("job" if is_job else "background", _endpoint(top))
+    attempt, first = entries[-1], by_entry[entries[0]]
+    if by_entry[attempt].work is Work.RETRY and (
+        first.work is Work.RETRY or first.outcome is not Outcome.FAILED
+    ):
+        return Consequence("retried", _endpoint(spans[attempt]))
     served = [at for at in entries if spans[at].kind == SpanKind.SERVER]
     named = [at for at in served if by_entry[at].naming != at]
     # A proxy names its span after the method alone.
     routed = [at for at in served if "/" in spans[at].name]
     endpoint = _endpoint(spans[by_entry[(named or routed or entries)[0]].naming])
-    outcome = by_entry[entries[0]].outcome
+    outcome = first.outcome
     # The span of a browser or a script succeeds with any response of status 200.
     if (
         served
@@ -94,7 +99,8 @@ def consequence_of(
         if _is_detached(span, above):
             if span.status == StatusCode.ERROR:
                 return Consequence("job", _endpoint(span))
-            return Consequence("handled", _endpoint(span), note)
+            endpoint = _endpoint(span)
+            break
     return Consequence("handled", endpoint, note)
 
 

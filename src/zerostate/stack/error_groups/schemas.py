@@ -4,7 +4,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from zerostate.stack.derived.schemas import Precision
 
-Impact = Literal["request", "job", "logged", "handled", "background"]
+Impact = Literal["request", "job", "logged", "retried", "handled", "background"]
 
 TriageStatus = Literal["open", "resolved", "ignored", "regressed"]
 

@@ -143,12 +143,12 @@ class RequestFigures:
                 return Measured(work, rows)
         return Measured(Work.BACKGROUND, [])
 
-    def sessions(self, services: Iterable[Service]) -> list[RequestMetrics]:
-        """Return the sessions of one service, which are not among its requests."""
+    def separate(self, services: Iterable[Service], work: Work) -> list[RequestMetrics]:
+        """Return the sessions or the retries of one service, which are not among its requests."""
         return [
             row
             for each in sorted(set(services))
-            for row in self._rows.get((each, Work.SESSION), ())
+            for row in self._rows.get((each, work), ())
         ]
 
     def served(self, service: Service) -> list[RequestMetrics]:

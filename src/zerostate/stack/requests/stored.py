@@ -32,7 +32,7 @@ from zerostate.stack.store.capabilities.span_samples import (
     PlainSamples,
 )
 
-_REVISION: Final = 6
+_REVISION: Final = 7
 """Raise it if the model of a request or the fields of a key change."""
 
 _LENGTHS: Final = (144, 6, 1)

@@ -318,6 +318,8 @@ export interface DurationHistory extends TimeRange, Figures {
   healthChecks?: Figures;
   /** metrics of its [WebSockets](requests.md#sessions) that have ended, which the other figures omit */
   sessions?: Figures;
+  /** metrics of the [attempts of jobs that were retried](requests.md#retried-jobs), which the other figures omit */
+  retries?: Figures;
   condition?: string;
   failedCondition?: string;
   versions?: VersionRow[];
@@ -365,7 +367,7 @@ export interface ErrorGroup {
   operation: string;
   message: string;
   frames: string[];
-  impact: "request" | "job" | "logged" | "handled" | "background";
+  impact: "request" | "job" | "logged" | "retried" | "handled" | "background";
   count: number;
   precision: "exact" | "estimated" | "lower_bound";
   trend: number[];
@@ -1405,6 +1407,8 @@ export interface ServiceRow extends Figures {
   healthChecks?: Figures;
   /** metrics of its [WebSockets](requests.md#sessions) that have ended, which the other figures omit */
   sessions?: Figures;
+  /** metrics of the [attempts of jobs that were retried](requests.md#retried-jobs), which the other figures omit */
+  retries?: Figures;
   /** the part of its requests that [a proxy](requests.md#behind-a-proxy) in the same environment counts too; subtract it from a total of several services */
   forwarded?: RedMetrics;
   condition?: string;

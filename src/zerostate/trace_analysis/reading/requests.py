@@ -55,10 +55,12 @@ class Work(IntEnum):
     """Other work that starts a trace or enters a service, such as a script."""
     SESSION = 3
     """A WebSocket or another upgraded connection. Its duration is no latency."""
+    RETRY = 4
+    """An attempt of a job that runs again. The last attempt stands for the job."""
 
     @property
     def is_received(self) -> bool:
-        return self in (Work.SERVED, Work.SESSION)
+        return self in (Work.SERVED, Work.SESSION, Work.RETRY)
 
 
 class Outcome(IntEnum):
@@ -262,6 +264,8 @@ class TraceRequests:
             return Work.BACKGROUND
         if _is_session(span):
             return Work.SESSION
+        if _is_consumer(span) and roles.is_retried(span.attributes):
+            return Work.RETRY
         if span.is_server or _is_consumer(span) or self._handles_message(entry):
             return Work.SERVED
         is_orphan = self.parents[entry] is None and not span.timed.is_root

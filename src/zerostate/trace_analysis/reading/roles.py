@@ -25,7 +25,10 @@ from zerostate.trace_analysis.reading.tables.conventions import (
     first_of,
     first_text,
 )
-from zerostate.trace_analysis.reading.tables.dialects import RESPONSE_RECORDERS
+from zerostate.trace_analysis.reading.tables.dialects import (
+    RESPONSE_RECORDERS,
+    RETRY_MARKS,
+)
 
 MAX_NAME_CHARS: Final = 300
 
@@ -107,6 +110,11 @@ def is_session(attributes: Mapping[str, object]) -> bool:
         return False
     scheme = first_text(attributes, *SCHEME)
     return status == SWITCHING_PROTOCOLS or bool(re.fullmatch(SESSION_SCHEMES, scheme))
+
+
+def is_retried(attributes: Mapping[str, object]) -> bool:
+    """Return whether a consumer span records that its job will run again."""
+    return any(attributes.get(key) == value for key, value in RETRY_MARKS.items())
 
 
 def processes_message(attributes: Mapping[str, object]) -> bool:

@@ -110,6 +110,7 @@ class Shape(NamedTuple):
     has_borrowed_name: bool = False
     is_session: bool = False
     statement_text: StatementText = StatementText.NO_QUERY
+    is_retried: bool = False
 
     @classmethod
     def of(
@@ -193,7 +194,11 @@ class Shape(NamedTuple):
         ):
             operation = first_text(attributes, *keys.MESSAGING_OPERATION)
             is_blocking = bool(BLOCKING.fullmatch(operation))
-            return shape._replace(kind=Kind.CONSUMER, is_blocking=is_blocking)
+            return shape._replace(
+                kind=Kind.CONSUMER,
+                is_blocking=is_blocking,
+                is_retried=roles.is_retried(attributes),
+            )
         call = call_of(name, attributes, is_client=kind == Kind.CLIENT, scope=scope)
         if call is None or call.kind is CallKind.TOOL:
             return shape

@@ -8,6 +8,7 @@ class WorkKind(StrEnum):
     HEALTH_CHECK = "healthCheck"
     JOB = "job"
     SESSION = "session"
+    RETRY = "retry"
     BACKGROUND = "background"
 
 

@@ -103,9 +103,16 @@ class DurationsApi:
                 body["background"] = Selection(spans, service).figures(query)
             if checks:
                 body["healthChecks"] = checks.figures(query)
-            if is_service and (sessions := figures.sessions(figures.services)):
+            if is_service and (
+                sessions := figures.separate(figures.services, Work.SESSION)
+            ):
                 of_sessions = service.of_work(WorkKind.SESSION)
                 body["sessions"] = Selection(sessions, of_sessions).figures(query)
+            if is_service and (
+                retries := figures.separate(figures.services, Work.RETRY)
+            ):
+                of_retries = service.of_work(WorkKind.RETRY)
+                body["retries"] = Selection(retries, of_retries).figures(query)
             mark_incomplete(body, figures)
             return json_response(body)
 

@@ -175,7 +175,8 @@ def _service(
     query: RedQuery,
 ) -> ServiceRow:
     """Return a service's inbound call metrics, plus those of its other work if it has no calls."""
-    measured = figures.measure(row.identity for row in spans)
+    identities = {row.identity for row in spans}
+    measured = figures.measure(identities)
     scope = Scope.of_service(service, query.environment)
     work, checks = select_work(measured, scope, query)
     received = work if measured.work is Work.SERVED else Selection([], scope)
@@ -186,10 +187,13 @@ def _service(
     }
     if checks:
         fields["healthChecks"] = checks.figures(query)
-    if sessions := figures.sessions(row.identity for row in spans):
+    if sessions := figures.separate(identities, Work.SESSION):
         fields["sessions"] = Selection(
             sessions, scope.of_work(WorkKind.SESSION)
         ).figures(query)
+    if retries := figures.separate(identities, Work.RETRY):
+        of_retries = scope.of_work(WorkKind.RETRY)
+        fields["retries"] = Selection(retries, of_retries).figures(query)
     if measured.work is not Work.SERVED:
         fields["spans"] = work.figures(query)
     if measured.work is Work.JOB:

@@ -68,6 +68,7 @@ SPAN_KEYS: Final = tuple(
             *(*keys.CODE_FILE, *keys.CODE_LINE, *keys.CODE_FUNCTION),
             *keys.NETWORK_KEYS.values(),
             *senders.SUCCESS_MARKS,
+            *senders.RETRY_MARKS,
             *SCHEDULE_KEYS,
             *SERVER_KEYS,
         )

@@ -27,6 +27,7 @@ from zerostate.trace_analysis.incidents.grouping.affected import (
 from zerostate.trace_analysis.incidents.grouping.backlogs import delayed_messages
 from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.grouping.groups import groups_of
+from zerostate.trace_analysis.incidents.grouping.last_attempts import last_attempts
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact import network_faults
 from zerostate.trace_analysis.incidents.impact.losses import (
@@ -228,7 +229,9 @@ def explain_symptoms(
     ]
     counter = ImpactCounter(timeline, harmful)
     pairs = []
-    for group, explanation, fault in zip(groups, explanations, faults, strict=True):
+    for group, overall, fault in zip(groups, explanations, faults, strict=True):
+        final = last_attempts(timeline, group, counter.repeated_attempts)
+        explanation = explain(timeline, final) if final else overall
         affected = counter.affected(fault)
         if fault.main.series.signal is Signal.QUEUE:
             affected = _with_messages(timeline, group, affected)
@@ -245,7 +248,9 @@ def explain_symptoms(
         pairs.append(
             (
                 episode,
-                None if group.hold_rule else _case(timeline, group, meters, affected),
+                None
+                if group.hold_rule
+                else _case(timeline, final or group, meters, affected),
             )
         )
     return pairs
@@ -345,7 +350,7 @@ def _episode(
         circumstance=explanation.circumstance,
         mechanism=explanation.mechanism,
         evidence=explanation.evidence,
-        error=label_of(timeline.labels, main.rows).error
+        error=label_of(timeline.labels, explanation.main.rows).error
         if main.effect in FAILURES
         else "",
         time_s=main.usual_s + main.added_s,

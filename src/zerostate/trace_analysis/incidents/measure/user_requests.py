@@ -46,7 +46,7 @@ class UserRequests:
         self._sent = timeline.rows.take(timeline.of_signal(Signal.QUEUE))
         self.is_job: Final = np.isin(self.rows["request"], self._receipts["request"])
         self.callers: Final = self._recorded_callers()
-        pending = self._pending_retries()
+        pending = self._pending = self._pending_retries()
         self.rows["request_failed"][pending] = False
         *_, unclear = self._redeliveries
         self.is_ambiguous: Final = np.isin(self._index, np.append(pending, unclear))
@@ -56,6 +56,14 @@ class UserRequests:
         self.is_entry: Final = (self.entries == self._index) & ~self.rows[
             "is_background"
         ]
+
+    @cached_property
+    def repeated(self) -> Array:
+        """The keys of the attempts of jobs that another attempt follows, or will follow."""
+        is_followed = self.is_job & (self.callers != self._index)
+        is_followed &= self.rows["series"][self.callers] == self.rows["series"]
+        is_followed[self._pending] = True
+        return np.asarray(self.rows["request"][is_followed])
 
     def find(self, keys: Array) -> Array:
         """Return the indices of the known requests among `keys`."""

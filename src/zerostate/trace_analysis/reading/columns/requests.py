@@ -344,6 +344,7 @@ class RequestColumns:
             is_inside = self._is_session[self.entries[self.parents]] & self.has_parent
             work[is_inside & self._is_operation] = Work.SERVED
             work[self._is_session] = Work.SESSION
+        work[self._spans.column("is_retried", bool)] = Work.RETRY
         work[self._transports()] = Work.BACKGROUND
         return work
 

@@ -19,6 +19,7 @@ _KIND_OF_WORK: Final = {
     Work.SERVED: WorkKind.REQUEST,
     Work.JOB: WorkKind.JOB,
     Work.SESSION: WorkKind.SESSION,
+    Work.RETRY: WorkKind.RETRY,
 }
 
 

@@ -89,6 +89,9 @@ RESPONSE_RECORDERS: Final = {
 SUCCESS_MARKS: Final = {"celery.state": "SUCCESS"}
 """A consumer span with one of these values has handled any exception that it records."""
 
+RETRY_MARKS: Final = {"celery.state": "RETRY"}
+"""A consumer span with one of these values is not the last attempt of its job."""
+
 ALWAYS_OK_SCOPES: Final = r"(?:org\.springframework|io\.micrometer).*"
 """Some versions of Micrometer Tracing give the status Ok to every span without an error."""
 

@@ -15,6 +15,7 @@ export const PREFIXES = { exact: "", estimated: "≈ ", lower_bound: "≥ " };
 const IMPACTS = {
   job: "A background job failed after its request had succeeded.",
   logged: "An exception in a log record, outside any failed trace.",
+  retried: "An attempt of a job failed, and the job was queued again.",
   handled: "The root span succeeded or rejected the request.",
   background: "A client span outside any request, such as a worker's polling.",
 };

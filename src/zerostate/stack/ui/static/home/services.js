@@ -122,6 +122,7 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
       ? traces(`${formatRatio(rejectedRatio(metrics))} rejected`, "rejected")
       : null,
     figures?.sessions && h("span", {}, " sessions: ", separateFigures(figures.sessions, range)),
+    figures?.retries && h("span", {}, " retries: ", separateFigures(figures.retries, range)),
     figures?.healthChecks &&
       h("span", {}, " health checks: ", separateFigures(figures.healthChecks, range)),
   );

@@ -28,7 +28,7 @@ const OUTCOMES = ["failed", "rejected", "succeeded"];
 export const ENUM_VALUES = {
   status: ["error", "ok", "unset"],
   kind: ["server", "client", "producer", "consumer", "internal", "unspecified"],
-  "work:kind": ["request", "healthCheck", "job", "session", "background"],
+  "work:kind": ["request", "healthCheck", "job", "session", "retry", "background"],
   "work:outcome": OUTCOMES,
   "span:outcome": OUTCOMES,
 };

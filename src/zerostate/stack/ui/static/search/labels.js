@@ -22,6 +22,7 @@ const NOUNS = {
   healthCheck: "health checks",
   job: "jobs",
   session: "sessions",
+  retry: "retried attempts",
   background: "background work",
 };
 

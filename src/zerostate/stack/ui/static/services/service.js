@@ -185,7 +185,10 @@ function drawDetails(page, scope, range, metrics, events) {
           ),
         ]
       : [];
-  const sessions = apart("Sessions", "sessions", metrics.sessions);
+  const others = [
+    ...apart("Sessions", "sessions", metrics.sessions),
+    ...apart("Retried attempts", "retries", metrics.retries),
+  ];
   if (metrics.background)
     return {
       charts: [
@@ -195,11 +198,11 @@ function drawDetails(page, scope, range, metrics, events) {
           ...metrics.background,
         }),
         hint(BACKGROUND_HINT),
-        ...sessions,
+        ...others,
       ],
       analysis: [runtimeMetrics(page, scope.service, range, metrics.steps)],
     };
-  const checks = [...apart("Health checks", "health-checks", metrics.healthChecks), ...sessions];
+  const checks = [...apart("Health checks", "health-checks", metrics.healthChecks), ...others];
   if (!metrics.calls)
     return {
       charts: [
