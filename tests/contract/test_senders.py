@@ -439,3 +439,67 @@ def test_nested_producers_publish_one_message(with_store):
     body = _examine(with_store, spans, lambda views: views.get("service-graph"))
 
     assert [each["calls"] for each in body["calls"]] == [1]
+
+
+_POLL = "EIO=4&transport=polling&t=a1"
+
+
+@pytest.mark.parametrize("name", ["GET", "GET /socket.io/", "engine request"])
+@pytest.mark.parametrize(
+    "target",
+    [
+        {"http.target": f"/socket.io/?{_POLL}"},
+        {"url.path": "/socket.io/", "url.query": _POLL},
+        {"http.target": "/socket.io/", "http.url": f"http://api/socket.io/?{_POLL}"},
+    ],
+    ids=["target", "query", "url"],
+)
+def test_long_polls_of_socket_io_are_no_latency(with_store, name, target):
+    spans = Recording()
+    answered = _GET | {"http.response.status_code": 200}
+    spans.serve(f"api {name}", range(5), 25, facts=answered | target)
+    # A client sends its events with POST, and the server rejects an unknown session.
+    spans.add(
+        f"api {name}", 1, facts=answered | target | {"http.request.method": "POST"}
+    )
+    spans.add(
+        f"api {name}", 2, facts=_GET | target | {"http.response.status_code": 400}
+    )
+    spans.add(f"api {name}", 3, facts=answered | {"url.query": "my_transport=polling"})
+
+    async def check(views):
+        [service] = (await views.get("services"))["services"]
+        return service, await views.traces(service["sessions"]["traces"]["all"])
+
+    service, polls = _examine(with_store, spans, check)
+
+    assert (service["calls"], service["sessions"]["calls"], len(polls)) == (3, 5, 5)
+
+
+def test_long_polls_of_a_socket_io_client_are_background_work(with_store):
+    spans = Recording()
+    for query in (_POLL, "page=2"):
+        facts = http(200) | {"url.full": f"http://api/socket.io/?{query}"}
+        spans.add("browser GET", 1, 25, kind=SpanKind.CLIENT, facts=facts)
+
+    async def check(views):
+        kinds = "job", "background"
+        return [len(await views.traces(f"{{ work:kind = {e} }}")) for e in kinds]
+
+    assert _examine(with_store, spans, check) == [1, 1]
+
+
+def test_retried_attempt_is_not_among_the_requests_of_its_service(with_store):
+    spans = Recording()
+    for state in ("RETRY", "RETRY", "SUCCESS"):
+        spans.add(
+            "worker run", 1, kind=SpanKind.CONSUMER, facts={"celery.state": state}
+        )
+
+    async def check(views):
+        [service] = (await views.get("services"))["services"]
+        return service, await views.traces(service["retries"]["traces"]["all"])
+
+    service, retries = _examine(with_store, spans, check)
+
+    assert (service["calls"], service["retries"]["calls"], len(retries)) == (1, 2, 2)

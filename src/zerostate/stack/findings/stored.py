@@ -25,7 +25,7 @@ _MAX_BACKLOG_RATIO: Final = 0.1
 _MAX_PENDING_RATIO: Final = 0.5
 """Tallies do not represent a range if they lack this share of its past, or of all of it."""
 
-_REVISION: Final = 4
+_REVISION: Final = 5
 """Raise it if the rules of findings or the fields of a `Tally` change."""
 
 _Digest: TypeAlias = dict[int, Tally]

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Hashable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
@@ -18,6 +18,7 @@ from zerostate.trace_analysis.reading.tables import conventions as keys
 from zerostate.trace_analysis.reading.tables.conventions import first_text
 
 _CONNECTION: Final = re.compile(keys.CONNECTION_NAMES)
+_POLL_QUERY: Final = re.compile(keys.POLL_QUERY)
 _ROWS: Final = re.compile(keys.ROW_NAMES)
 _URL: Final = re.compile(r"(?:\w+://(?:[^/?#]*@)?)?([^/?#]*)([^?#]*)\??([^#]*)")
 _PAGING: Final = re.compile(
@@ -218,6 +219,14 @@ def _ai_call(attributes: Mapping[str, object]) -> Call | None:
     return None
 
 
+def is_long_poll(attributes: Mapping[str, object], *targets: str) -> bool:
+    """Return whether the query of an HTTP request, which `targets` may also have, marks a long poll."""
+    return first_text(attributes, *keys.HTTP_METHOD) == "GET" and any(
+        _POLL_QUERY.search(first_text(attributes, key))
+        for key in (*keys.URL_QUERY, *keys.URL, *targets)
+    )
+
+
 def _client_call(name: str, attributes: Mapping[str, object]) -> Call:
     rpc_method = first_text(attributes, *keys.RPC_METHOD)
     operation = first_text(attributes, *keys.MESSAGING_OPERATION)
@@ -226,7 +235,8 @@ def _client_call(name: str, attributes: Mapping[str, object]) -> Call:
         return Call(CallKind.MESSAGING, queue, is_blocking=is_blocking)
     if method := first_text(attributes, *keys.HTTP_METHOD):
         if url := first_text(attributes, *keys.URL):
-            return _request(method, url[: MAX_TEXT_CHARS + 1], http_status(attributes))
+            call = _request(method, url[: MAX_TEXT_CHARS + 1], http_status(attributes))
+            return replace(call, is_blocking=True) if is_long_poll(attributes) else call
         if not rpc_method:
             route = first_text(attributes, *keys.ROUTE)
             template = f"{method} {route}" if route else name

@@ -54,7 +54,7 @@ class Work(IntEnum):
     JOB = 2
     """Other work that starts a trace or enters a service, such as a script."""
     SESSION = 3
-    """A WebSocket or another upgraded connection. Its duration is no latency."""
+    """An upgraded connection, or a long poll that replaces one. Its duration is no latency."""
     RETRY = 4
     """An attempt of a job that runs again. The last attempt stands for the job."""
 

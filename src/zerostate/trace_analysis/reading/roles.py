@@ -6,7 +6,7 @@ from enum import IntEnum
 from typing import Final
 
 from zerostate.trace_analysis.reading.call_status import http_status, rejection_of
-from zerostate.trace_analysis.reading.calls import Call, CallKind
+from zerostate.trace_analysis.reading.calls import Call, CallKind, is_long_poll
 from zerostate.trace_analysis.reading.tables import role_keys as keys
 from zerostate.trace_analysis.reading.tables.conventions import (
     JSON_RPC,
@@ -22,6 +22,7 @@ from zerostate.trace_analysis.reading.tables.conventions import (
     SESSION_SCHEMES,
     STATUS_KEYS,
     SWITCHING_PROTOCOLS,
+    URL_PATH,
     first_of,
     first_text,
 )
@@ -100,7 +101,7 @@ def is_handler(attributes: Mapping[str, object]) -> bool:
 
 
 def is_session(attributes: Mapping[str, object]) -> bool:
-    """Return whether a server span lasts as long as its client stays connected.
+    """Return whether a server span lasts as long as its client stays connected, or is a long poll.
 
     A name and a duration are no evidence, because a request that hangs has them too.
     """
@@ -109,7 +110,11 @@ def is_session(attributes: Mapping[str, object]) -> bool:
     if status.startswith(("3", "4", "5")):
         return False
     scheme = first_text(attributes, *SCHEME)
-    return status == SWITCHING_PROTOCOLS or bool(re.fullmatch(SESSION_SCHEMES, scheme))
+    return (
+        status == SWITCHING_PROTOCOLS
+        or bool(re.fullmatch(SESSION_SCHEMES, scheme))
+        or is_long_poll(attributes, *URL_PATH)
+    )
 
 
 def is_retried(attributes: Mapping[str, object]) -> bool:

@@ -53,6 +53,7 @@ SERVER_KEYS: Final = (
         *senders.THROWN,
     ),
     *(*keys.HTTP_METHOD, *keys.ROUTE, *keys.URL_PATH, *keys.SCHEME),
+    *(*keys.URL, *keys.URL_QUERY),
     *(*ROLE_KEYS, *GRAPHQL_NAME, *senders.DIALECT_KEYS, *senders.RESPONSE_RECORDERS),
 )
 """The keys that are also read from server spans. Their peer has a new port for each connection."""
@@ -114,7 +115,7 @@ class Readers:
         kinds = spans["kind"].to_numpy()
         self.is_server: Final[Array] = kinds == SpanKind.SERVER
         self.is_consumer: Final[Array] = kinds == SpanKind.CONSUMER
-        self._is_client = kinds == SpanKind.CLIENT
+        self.is_client: Final[Array] = kinds == SpanKind.CLIENT
         self.is_failed: Final[Array] = spans["status"].to_numpy() == StatusCode.ERROR
         is_root = spans["parent_id"].is_null().to_numpy()
         self.is_internal_root: Final[Array] = is_root & (kinds <= SpanKind.INTERNAL)
@@ -122,7 +123,7 @@ class Readers:
 
     def of(self, key: str) -> Array:
         if key in keys.URL_PATH:
-            return np.asarray(self.may_be_named_by_path | self.may_name_path)
+            return np.asarray(self.is_server | self.is_internal_root)
         if key == keys.ERROR_MESSAGE:
             return self.is_failed
         if key in senders.THROWN:
@@ -130,7 +131,7 @@ class Readers:
                 self.is_failed
                 | self.is_server
                 | self.is_consumer
-                | self._is_client
+                | self.is_client
                 | self.is_internal_root
             )
         return np.ones_like(self.is_server) if key in SERVER_KEYS else ~self.is_server
@@ -175,7 +176,12 @@ def distinct_facts(
         for address in present.keys() & keys.PEER_KEYS["ip"]:
             wanted[address] = wanted.get(address, True) & ~_matches(present[host], ".")
     wanted |= _of_database_calls(present, len(spans))
-    codes, values = _encoded(present | {"kind": spans["kind"]})
+    is_poll = _have_poll_query(present, readers, is_dialect)
+    codes, values = _encoded(
+        _without_queries(present, readers) | {"kind": spans["kind"]}
+    )
+    codes[keys.URL_QUERY[0]] = is_poll.astype(np.int32) - 1
+    values[keys.URL_QUERY[0]] = [keys.POLL_PARAMETER]
     for key, is_wanted in wanted.items():
         codes[key] = np.where(is_wanted, codes[key], -1)
     if len(at := _unknown_paths(present, readers)):
@@ -193,6 +199,32 @@ def distinct_facts(
     codes["duration_ns"] = steps * (spans["kind"].to_numpy() > SpanKind.INTERNAL) - 1
     values["duration_ns"] = list(DURATION_STEPS_NS)
     return _combinations(codes, values)
+
+
+def _have_poll_query(
+    present: Mapping[str, pa.ChunkedArray], readers: Readers, is_dialect: Array
+) -> Array:
+    """Return a mask of the spans with the only part of a query that has a meaning."""
+    sources: dict[str, Array | bool] = {
+        **dict.fromkeys((*keys.URL, *keys.URL_QUERY), True),
+        **dict.fromkeys(keys.URL_PATH, ~readers.is_client),
+        **dict.fromkeys(senders.PATH_SPELLINGS, is_dialect & ~readers.is_client),
+    }
+    found = np.zeros(len(is_dialect), bool)
+    for key in present.keys() & sources:
+        found |= _matches(present[key], keys.POLL_QUERY) & sources[key]
+    return found
+
+
+def _without_queries(
+    present: Mapping[str, pa.ChunkedArray], readers: Readers
+) -> dict[str, pa.ChunkedArray]:
+    """Remove the values that only `_have_poll_query` reads, before they are masked one by one."""
+    kept = {key: each for key, each in present.items() if key not in keys.URL_QUERY}
+    for key in kept.keys() & keys.URL:
+        rows = pa.array(np.arange(len(readers.is_server)), mask=readers.is_server)
+        kept[key] = kept[key].take(rows)
+    return kept
 
 
 def _unknown_paths(present: Mapping[str, pa.ChunkedArray], readers: Readers) -> Array:

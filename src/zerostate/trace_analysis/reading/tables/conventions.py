@@ -206,6 +206,10 @@ LONG_POLL_NAMES: Final = (
 )
 """Matches the RPC methods and routes that wait for an event by design."""
 
+POLL_PARAMETER: Final = "transport=polling"
+POLL_QUERY: Final = f"(?:^|[?&]){POLL_PARAMETER}(?:[&#]|$)"
+"""Finds the mark of Engine.IO and Socket.IO, whose ``GET`` waits for an event. Valid in Python and RE2."""
+
 LOCAL_ENVIRONMENTS: Final = frozenset(("dev", "development", "local"))
 """The environments in which programs are stopped all the time."""
 
