@@ -14,7 +14,7 @@ pytestmark = pytest.mark.parametrize(
     indirect=True,
 )
 
-_NONE = np.nan
+_NONE = np.inf
 _SPANS = (
     (
         SpanKind.CONSUMER,

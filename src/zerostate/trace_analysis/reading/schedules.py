@@ -22,10 +22,10 @@ _MAX_OFFSET_S: Final = 10**9
 
 
 class Schedule(NamedTuple):
-    """Offsets from the start of a span, which are NaN if it does not record them."""
+    """Offsets from the start of a span, which are infinite if it does not record them."""
 
-    due_in_s: float = math.nan
-    retry_in_s: float = math.nan
+    due_in_s: float = math.inf
+    retry_in_s: float = math.inf
 
 
 UNSCHEDULED: Final = Schedule()
@@ -58,7 +58,7 @@ def schedule_of(
 
 
 def _first_valid(offsets_s: list[float]) -> float:
-    return next((each for each in offsets_s if abs(each) < _MAX_OFFSET_S), math.nan)
+    return next((each for each in offsets_s if abs(each) < _MAX_OFFSET_S), math.inf)
 
 
 def _number(value: object) -> float:

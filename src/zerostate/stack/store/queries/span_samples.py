@@ -37,7 +37,7 @@ from zerostate.trace_analysis.reading.columns.spans import (
     span_keys,
 )
 from zerostate.trace_analysis.reading.origin import Origin
-from zerostate.trace_analysis.reading.schedules import Schedule, schedule_of
+from zerostate.trace_analysis.reading.schedules import UNSCHEDULED, schedule_of
 from zerostate.trace_analysis.reading.shape import Shape
 from zerostate.trace_analysis.reading.standard_form import SpanFacts
 from zerostate.trace_analysis.reading.tables.schedule_keys import SCHEDULE_KEYS
@@ -176,7 +176,7 @@ def convert(
 
 def _schedules(table: pa.Table, facts: Mapping[str, pa.ChunkedArray]) -> Array:
     """Return a row for each field of `Schedule`. Unlike shapes, no two spans share one."""
-    found = np.full((len(table), len(Schedule._fields)), np.nan)
+    found = np.tile(UNSCHEDULED, (len(table), 1))
     present = {
         key: column
         for key in SCHEDULE_KEYS

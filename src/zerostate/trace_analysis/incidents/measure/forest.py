@@ -362,7 +362,7 @@ class _Forest:
         sent = self._rows(at, Signal.QUEUE)
         sent["start_s"] += self.time_s[at]
         due_in_s = self._due_in_s(at) - self.time_s[at]
-        sent["is_scheduled"], sent["due_in_s"] = ~np.isnan(due_in_s), due_in_s
+        sent["is_scheduled"], sent["due_in_s"] = np.isfinite(due_in_s), due_in_s
         links = self.spans.links
         linking = find(self.rows["key"], links[:, 0])
         is_consumer = self.kind == Kind.CONSUMER
@@ -371,7 +371,7 @@ class _Forest:
         receiving = np.append(consumers, linking[is_known])
         received = self._rows(receiving, Signal.RECEIPT)
         received["due_in_s"] = self.rows["due_in_s"][receiving]
-        received["is_scheduled"] = ~np.isnan(received["due_in_s"])
+        received["is_scheduled"] = np.isfinite(received["due_in_s"])
         received["span"] = np.append(self.rows["parent"][consumers], links[is_known, 1])
         return sent[~self.rows["failed"][at]], received
 
@@ -379,7 +379,7 @@ class _Forest:
         """Return the `Schedule.due_in_s` of producers. The last one of a retried job sends its retry."""
         due_in_s, jobs = self.rows["due_in_s"][producers], self.request[producers]
         retry_in_s = self.rows["retry_in_s"][jobs]
-        at = np.flatnonzero(np.isnan(due_in_s) & ~np.isnan(retry_in_s))
+        at = np.flatnonzero(np.isinf(due_in_s) & np.isfinite(retry_in_s))
         if len(at):
             at = at[largest_of(jobs[at], self.start_s[producers[at]])]
             elapsed_s = self.start_s[producers[at]] - self.start_s[jobs[at]]

@@ -28,15 +28,15 @@ SPAN: Final = np.dtype(
     [
         *((name, "u8") for name in ("trace_high", "trace_low", "key", "parent")),
         *((name, "f8") for name in ("start_s", "time_s")),
+        *((name, "f4") for name in Schedule._fields),
         *(("weight", "f4"), ("shape", "i4"), ("origin", "i4"), ("failed", "?")),
         ("has_error_status", "?"),
-        *((name, "f4") for name in Schedule._fields),
     ],
     align=True,
 )
 """``key`` and ``parent`` are results of `span_keys`; ``weight`` is the sampling weight.
 Unlike ``has_error_status``, ``failed`` excludes rejections and includes implied failures.
-The last fields are those of `Schedule`."""
+``due_in_s`` and ``retry_in_s`` are the fields of `Schedule`."""
 
 _MAX_DEPTH_BITS: Final = 14
 _MAX_WEIGHT: Final = 2**30
