@@ -112,7 +112,7 @@ def trace_import(
 
     Accepts OTLP (JSON or protobuf), OpenTelemetry Collector file exports, Grafana
     downloads, Jaeger JSON and Zipkin v2 JSON, optionally compressed with gzip or zstd.
-    Log records in OTLP JSON are imported too.
+    Log records in OTLP JSON, and files of JSON log lines, are imported too.
     """
     from zerostate.cli.trace.importer import import_files
     from zerostate.cli.trace.receiver_discovery import discover_receiver

@@ -23,6 +23,7 @@ import httpx
 
 from zerostate._base.failures import Failure, failure_of
 from zerostate._base.platform.terminal import quote
+from zerostate._base.url_credentials import without_credentials
 from zerostate.cli.failures import EXIT_OK, exit_code_of, failure_lines, one_line
 from zerostate.cli.options import DEFAULT_OTLP_URL
 from zerostate.cli.output import print_json, print_lines, print_notes
@@ -86,10 +87,12 @@ class ImportedFile:
     left_out: Counter[tuple[str, str]] = field(default_factory=Counter)
     """Counts of skipped items by kind and reason."""
     failure: Failure | None = None
+    notes: dict[str, None] = field(default_factory=dict)
 
     def add(self, portion: Portion) -> None:
         if not self.trace_ids:
             self.format = portion.format
+        self.notes |= dict.fromkeys(portion.notes)
         if (portion.left_out or portion.because) and not (
             portion.logs or portion.metrics
         ):
@@ -121,6 +124,8 @@ class ImportedFile:
                 for (kind, reason), count in self.left_out.items()
             ],
         }
+        if self.notes:
+            document["notes"] = list(self.notes)
         if self.failure is not None:
             document["error"] = self.failure.as_json()
         return document
@@ -142,8 +147,9 @@ class ImportedFile:
             )
         for (kind, reason), count in self.left_out.items():
             yield f"  skipped {format_count(count, kind)}: {reason}", True
-        # Strip the query string so that no token is printed.
-        url_option = url and f" --url {quote(url.partition('?')[0])}"
+        for note in self.notes:
+            yield f"  note: {note}", False
+        url_option = url and f" --url {quote(without_credentials(url))}"
         for trace_id in list(self.trace_ids)[: _MAX_SHOWN if self.span_count else 0]:
             yield f"  zerostate trace show {trace_id}{url_option}", False
 
@@ -171,6 +177,7 @@ class SpanSender:
         """
         attempts = 1
         url = self._url.removesuffix(_PATH) + path
+        shown = without_credentials(url)
         response = self._post(url, request)
         while response.status_code in _RETRYABLE and attempts < MAX_ATTEMPTS:
             self._sleep(_retry_delay_s(response))
@@ -182,26 +189,27 @@ class SpanSender:
                 response.headers.get("Content-Type", "").startswith("text/html")
                 and response.content
             ):
-                raise QueryError(f"{url} is a web page, not an OTLP receiver")
+                raise QueryError(f"{shown} is a web page, not an OTLP receiver")
             # The responses of all signals have the same wire format.
             return read_export_response(response.content)
         detail = one_line(read_status(response.content)[:200].strip())
-        error = QueryError(f"{url} returned HTTP {response.status_code}: {detail}")
+        error = QueryError(f"{shown} returned HTTP {response.status_code}: {detail}")
         if response.status_code in {httpx.codes.UNAUTHORIZED, httpx.codes.FORBIDDEN}:
             error.hint = "an import takes its write token from OTEL_EXPORTER_OTLP_HEADERS, not from ZEROSTATE_TOKEN"
         raise error
 
     def _post(self, url: str, request: bytes) -> httpx.Response:
         headers = {"Content-Type": "application/x-protobuf"}
+        shown = without_credentials(url)
         try:
             return self._client.post(url, content=request, headers=headers)
         except (httpx.ConnectError, httpx.ConnectTimeout) as exc:
             raise connection_error(
-                url, exc, f"cannot connect to an OTLP receiver at {url}"
+                shown, exc, f"cannot connect to an OTLP receiver at {shown}"
             ) from exc
         except httpx.HTTPError as exc:
             reason = str(exc) or type(exc).__name__
-            raise QueryError(f"request to {url} failed: {reason}") from exc
+            raise QueryError(f"request to {shown} failed: {reason}") from exc
 
 
 @contextmanager
@@ -222,7 +230,7 @@ def open_sender(endpoint: str) -> Iterator[SpanSender]:
         is_url = False
     if not is_url:
         raise ConfigError(
-            f"--endpoint: expected a URL such as {DEFAULT_OTLP_URL}, got {endpoint[:200]!r}"
+            f"--endpoint: expected a URL such as {DEFAULT_OTLP_URL}, got {without_credentials(endpoint)[:200]!r}"
         )
     base = url.rstrip("/").removesuffix(_PATH)
     config = resolve(TelemetryConfig(otlp_endpoint=base, protocol="http/protobuf"))
@@ -383,7 +391,7 @@ def _read(path: Path, copy: IO[bytes] | None) -> Iterator[Portion]:
     if copy is not None:
         copy.seek(0)
     with _open_input(path) if copy is None else nullcontext(copy) as stream:
-        yield from read_trace_file(stream)
+        yield from read_trace_file(stream, "" if path == STANDARD_INPUT else path.name)
 
 
 def _open_input(path: Path) -> AbstractContextManager[IO[bytes]]:

@@ -1,7 +1,7 @@
 """Format detection and decoding for JSON trace documents."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -18,6 +18,9 @@ from zerostate.stack.trace_files.jaeger import decode_jaeger
 from zerostate.stack.trace_files.splitting import split_document
 from zerostate.stack.trace_files.zipkin import decode_zipkin
 from zerostate.stack.trace_files.zipkin_parts import merge_parts
+from zerostate.trace_analysis.reading.log_fields import level_of
+from zerostate.trace_analysis.reading.log_messages import message_field
+from zerostate.trace_analysis.reading.tables.log_conventions import TIME_FIELDS
 
 OTLP_JSON: Final = "OTLP JSON"
 OTLP_PROTOBUF: Final = "OTLP protobuf"
@@ -48,6 +51,8 @@ class Portion:
     """The skipped request in protobuf if it contains logs, for callers that import them."""
     metrics: bytes = b""
     """Like `logs`, for metrics."""
+    notes: tuple[str, ...] = ()
+    """The assumptions with which the file has been read."""
 
 
 NO_SPANS: Final = TraceBatch((), b"", 0)
@@ -102,6 +107,9 @@ def _read_object(document: object) -> Iterator[Portion]:
         )
     if not document:
         return
+    if is_log_record(document):
+        # Its fields may resemble those of a span.
+        raise TraceFileError("expected traces, got a log record")
     if _is_zipkin([document]):
         yield _zipkin([document])
     elif is_console_span(document):
@@ -116,6 +124,12 @@ def _read_object(document: object) -> Iterator[Portion]:
             yield portion_of(JAEGER_JSON, decode_jaeger(trace))
     else:
         yield _other_signal(document)
+
+
+def is_log_record(fields: Mapping[str, object]) -> bool:
+    """Return whether an object has a level, and a message or a time."""
+    has_time = any(each.path[0] in fields for each in TIME_FIELDS)
+    return bool((has_time or message_field(fields)) and level_of(fields))
 
 
 def _other_signal(document: JsonObject) -> Portion:
@@ -160,7 +174,10 @@ def _chunks(items: list[object]) -> Iterator[list[object]]:
 
 def _is_zipkin(spans: list[object]) -> bool:
     return any(
-        isinstance(span, dict) and {"traceId", "id"} <= span.keys() for span in spans
+        isinstance(span, dict)
+        and {"traceId", "id"} <= span.keys()
+        and not is_log_record(span)
+        for span in spans
     )
 
 

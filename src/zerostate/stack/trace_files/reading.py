@@ -36,6 +36,7 @@ from zerostate.stack.trace_files.documents import (
     portion_of,
     read_document,
 )
+from zerostate.stack.trace_files.log_lines import has_log_lines, read_log_lines
 from zerostate.stack.trace_files.splitting import PART_BYTES, large_document
 
 MAX_DOCUMENT_BYTES: Final = 256 << 20
@@ -71,7 +72,7 @@ _OTHER_FILES: Final = {
 }
 
 
-def read_trace_file(stream: IO[bytes]) -> Iterator[Portion]:
+def read_trace_file(stream: IO[bytes], file_name: str = "") -> Iterator[Portion]:
     """Detect the format of `stream` and yield its spans in batches.
 
     Supports one or more OTLP requests in JSON or protobuf, the output of the
@@ -79,6 +80,8 @@ def read_trace_file(stream: IO[bytes]) -> Iterator[Portion]:
     exporter, optionally compressed with gzip or zstd.
     Text may be UTF-8, UTF-16 or UTF-32, with or without a byte-order
     mark.
+
+    JSON log lines that name no service get one from `file_name`.
 
     A file may start or end in the middle of a line or length-prefixed message; the
     fragment is reported as skipped.
@@ -90,7 +93,7 @@ def read_trace_file(stream: IO[bytes]) -> Iterator[Portion]:
     """
     file_format = ""
     try:
-        for portion in _read_or_recover(unpacked(stream)):
+        for portion in _read_or_recover(unpacked(stream), file_name):
             file_format = portion.format
             yield portion
     except OtlpDecodeError as error:
@@ -103,7 +106,7 @@ def read_trace_file(stream: IO[bytes]) -> Iterator[Portion]:
         raise TraceFileError(f"cannot read file: {error}") from error
 
 
-def _read_or_recover(stream: IO[bytes]) -> Iterator[Portion]:
+def _read_or_recover(stream: IO[bytes], file_name: str) -> Iterator[Portion]:
     """Yield the spans of a file, skipping a leading fragment if it is otherwise invalid."""
     source = RewindableStream(_after_hole(stream))
     portions = _read_content(io.BufferedReader(source))
@@ -115,7 +118,7 @@ def _read_or_recover(stream: IO[bytes]) -> Iterator[Portion]:
             if _has_data(portion):
                 break
     except (EOFError, OtlpDecodeError, TraceFileError):
-        portions = _read_after_fragment(source.rewound())
+        portions = _read_after_fragment(source.rewound(), file_name)
         if not (leading := list(islice(portions, 1))):
             raise
     source.release()
@@ -150,8 +153,8 @@ def _read_content(stream: IO[bytes]) -> Iterator[Portion]:
         raise _unknown_format_error(head)
 
 
-def _read_after_fragment(stream: IO[bytes]) -> Iterator[Portion]:
-    """Yield the spans after an incomplete line or message, if the file starts with one."""
+def _read_after_fragment(stream: IO[bytes], file_name: str) -> Iterator[Portion]:
+    """Yield the spans after an incomplete line or message, or else any JSON log lines."""
     window, stream = peek(stream, _MAX_FRAGMENT_BYTES)
     if (start := _first_frame(window)) is not None:
         stream.read(start)
@@ -170,10 +173,14 @@ def _read_after_fragment(stream: IO[bytes]) -> Iterator[Portion]:
         _check_length(len(text))
         yield from _read_concatenated(text)
         return
-    lines = _lines(io.TextIOWrapper(stream, "utf-8", "replace", "\n"))
-    leading = list(islice(lines, 3))
-    if _is_json_lines(leading):
-        yield from _read_lines(chain(leading, lines))
+    if _is_json_lines(list(islice(_utf_8_lines(io.BytesIO(window)), 3))):
+        yield from _read_lines(_utf_8_lines(stream))
+    elif has_log_lines(window):
+        yield from read_log_lines(stream, file_name, MAX_DOCUMENT_BYTES)
+
+
+def _utf_8_lines(stream: IO[bytes]) -> Iterator[tuple[int, str]]:
+    return _lines(io.TextIOWrapper(stream, "utf-8", "replace", "\n"))
 
 
 def _first_frame(window: bytes) -> int | None:

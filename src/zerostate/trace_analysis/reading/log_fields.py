@@ -124,17 +124,17 @@ def strings_at(
 ) -> Iterator[str]:
     """Yield the values of a table's fields that are non-empty strings."""
     for field in table:
-        value = field.path[0] in fields and _value_at(fields, field)
+        value = field.path[0] in fields and value_at(fields, field)
         if value and isinstance(value, str):
             yield value
 
 
 def _text_at(fields: Mapping[str, object], field: LogField) -> str:
-    value = _value_at(fields, field)
+    value = value_at(fields, field)
     return value if isinstance(value, str) else _text(value)
 
 
-def _value_at(fields: Mapping[str, object], field: LogField) -> object:
+def value_at(fields: Mapping[str, object], field: LogField) -> object:
     """Return the value of a field, or None. A path also leads into a string of JSON."""
     if field.beside and not _text(fields.get(field.beside)):
         return None

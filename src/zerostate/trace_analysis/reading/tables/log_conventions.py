@@ -160,3 +160,20 @@ STACK_TRACE_FIELDS: Final = (
     _at("Exception"),  # .NET
     _at("@x"),
 )
+
+# An imported file has no envelope that would give a line its time and its service.
+TIME_FIELDS: Final = (
+    *map(_at, ("time", "timestamp", "ts", "@timestamp", "@t", "Timestamp")),
+    *map(_at, ("datetime", "asctime", "timeMillis", "created", "date", "t")),
+    *map(_at, ("time_iso8601", "time_local")),  # nginx
+    _at("instant", "epochSecond"),  # Log4j
+    _at("record", "time", "repr"),  # Loguru
+)
+
+SERVICE_FIELDS: Final = (
+    _at("service.name"),
+    _at("service", "name"),
+    _at("service"),
+    _at("service_name"),
+    _at("otelServiceName"),
+)
