@@ -48,3 +48,31 @@ def test_sign_in_and_cli_work_under_a_sub_path(tmp_path, monkeypatch, capsys):
             monkeypatch.setenv("ZEROSTATE_TOKEN", secret)
             main(["trace", "find", "--url", f"{origin}/traces"])
             assert expected in "".join(capsys.readouterr())
+
+
+def test_cli_sends_a_password_and_a_token_and_prints_neither(
+    tmp_path, monkeypatch, capsys
+):
+    certificates, port = make_certificates(tmp_path), free_port()
+    token = add_token(tmp_path / "data", "anna", ["read"])
+    env = {"ZEROSTATE_PUBLIC_URL": f"https://ops.example:{port}/traces"}
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", str(certificates.ca))
+    with (
+        StackProcess(tmp_path / "data", env=env) as stack,
+        nginx(tmp_path, port, stack.ready["ui"], certificates, user=("ann", "s3cr/t")),
+    ):
+        send(stack, *sample_traces())
+        for user, secret, expected in (
+            ("ann:s3cr%2Ft@", token, TASK_ID[:8]),
+            ("ann:s3cr%2Ft@", "", "requires a token"),
+            ("ann:s3cr%2Ft@", "unknown", "rejected the token"),
+            ("ann:s3cr@", token, "rejected the user or the password"),
+            ("ann:s3cr/t@", token, "percent-encode"),
+            ("", token, "requires basic authentication"),
+        ):
+            monkeypatch.setenv("ZEROSTATE_TOKEN", secret)
+            main(["trace", "find", "--url", f"https://{user}127.0.0.1:{port}/traces"])
+            output = "".join(capsys.readouterr())
+            assert expected in output
+            assert "s3cr" not in output
+            assert token not in output

@@ -11,6 +11,11 @@ from typing import TYPE_CHECKING, Final, final
 from urllib.parse import parse_qs, urlsplit
 
 from zerostate._base.backoff import Backoff
+from zerostate._base.url_credentials import (
+    TOKEN_HEADER,
+    credential_headers,
+    without_credentials,
+)
 from zerostate.cli.failures import one_line
 from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.output import print_notes
@@ -83,7 +88,7 @@ class QueryClient:
     def __init__(self, client: "httpx.AsyncClient", base_url: str) -> None:
         self._client = client
         self.base_url: Final = base_url
-        """URL of the web UI, without a token."""
+        """URL of the web UI, without credentials."""
         self.warning = ""
         """The stack's latest warning that stored files are damaged, if any."""
 
@@ -216,11 +221,28 @@ class QueryClient:
             ):
                 reason += " If the stack uses TLS, the URL must start with https://"
             raise QueryError(f"request to {self.base_url} failed: {reason}") from exc
+        challenge = response.headers.get("WWW-Authenticate", "").lower()
+        if response.status_code == _UNAUTHORIZED and challenge.startswith("basic"):
+            raise self._password_error()
         warning = one_line(response.headers.get("ZeroState-Partial", ""))
         if warning and warning != self.warning:
             self.warning = warning
             print_notes([f"warning: {warning}"])
         return response.status_code, body
+
+    def _password_error(self) -> InvalidQueryError:
+        proxy = f"the proxy at {self.base_url}"
+        if self._client.headers.get("Authorization", "").startswith("Basic "):
+            return InvalidQueryError(f"{proxy} rejected the user or the password")
+        example = self.base_url.replace("://", "://USER:PASSWORD@", 1)
+        return InvalidQueryError(
+            f"{proxy} requires basic authentication; set ZEROSTATE_URL to {example}"
+        )
+
+    def _has_token(self) -> bool:
+        headers = self._client.headers
+        is_bearer = headers.get("Authorization", "").startswith("Bearer ")
+        return is_bearer or TOKEN_HEADER in headers
 
     def _document(self, status: int, body: bytes, permission: str = "read") -> object:
         if status == _NOT_FOUND:
@@ -229,8 +251,9 @@ class QueryClient:
                 "the stack printed"
             )
         if status == _UNAUTHORIZED and b" expired at " not in body:
+            problem = "rejected the token" if self._has_token() else "requires a token"
             raise InvalidQueryError(
-                f"{self.base_url} requires a token; set {TOKEN_VARIABLE} to a "
+                f"{self.base_url} {problem}; set {TOKEN_VARIABLE} to a "
                 f"{permission} token, created on the stack's machine with "
                 f"`zerostate token add NAME --{permission}`"
             )
@@ -313,14 +336,6 @@ async def _find_base_url(client: "httpx.AsyncClient", candidates: list[str]) -> 
     return denied or candidates[-1]
 
 
-def token_headers(
-    token: str = "", environ: Mapping[str, str] = os.environ
-) -> dict[str, str]:
-    """Return the authorization header for `token`, or for the token in the environment."""
-    secret = token or environ.get(TOKEN_VARIABLE, "").strip()
-    return {"Authorization": f"Bearer {secret}"} if secret else {}
-
-
 def ssl_context_for(
     url: str, environ: Mapping[str, str] = os.environ
 ) -> "ssl.SSLContext | bool":
@@ -362,18 +377,22 @@ def connection_error(url: str, error: Exception, message: str) -> QueryError:
 
 
 def _split_token(url: str) -> tuple[list[str], Mapping[str, str]]:
-    problem = f"--url: expected a URL such as {DEFAULT_UI_URL}, got {url[:200]!r}"
+    problem = f"--url: expected a URL such as {DEFAULT_UI_URL}, got {without_credentials(url)[:200]!r}"
+    if "@" in url:
+        problem += "; percent-encode any /, ? or # in its password"
+    url = url if "://" in url else f"http://{url}"
     try:
-        parts = urlsplit(url if "://" in url else f"http://{url}")
+        parts = urlsplit(url)
         _ = parts.port
     except ValueError as exc:
         raise ConfigError(problem) from exc
     if parts.scheme not in {"http", "https"} or not parts.hostname:
         raise ConfigError(problem)
     token = parse_qs(parts.query).get("token", [""])[0]
-    origin = f"{parts.scheme}://{parts.netloc}"
+    token = token or os.environ.get(TOKEN_VARIABLE, "").strip()
+    origin = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
     base_urls = [origin + prefix for prefix in possible_prefixes(parts.path)]
-    return base_urls, token_headers(token)
+    return base_urls, credential_headers(url, token)
 
 
 async def _read_bounded(response: "httpx.Response", max_bytes: int) -> bytes:

@@ -31,7 +31,9 @@ def example(marker, replacements):
 
 
 @contextmanager
-def nginx(directory, port, upstream, certificates, oauth2_proxy_port=None):
+def nginx(
+    directory, port, upstream, certificates, oauth2_proxy_port=None, *, user=None
+):
     replacements = {
         "listen 8443": f"listen 127.0.0.1:{port}",
         "http://127.0.0.1:16686": upstream,
@@ -42,6 +44,9 @@ def nginx(directory, port, upstream, certificates, oauth2_proxy_port=None):
         replacements["127.0.0.1:4180"] = f"127.0.0.1:{oauth2_proxy_port}"
     server = example("auth_request" if oauth2_proxy_port else "server {", replacements)
     paths = "".join(f"{name}_temp_path {directory}/{name};" for name in _TEMPORARY)
+    if user:
+        (directory / "users").write_text("{}:{{PLAIN}}{}\n".format(*user))
+        paths += f"auth_basic traces; auth_basic_user_file {directory}/users;"
     file = directory / "nginx.conf"
     file.write_text(
         "error_log stderr notice;"

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 from zerostate._base import run_files
 from zerostate._base.loopback import is_loopback
 from zerostate._base.platform.programs import replace_process
+from zerostate._base.url_credentials import credential_headers, without_credentials
 from zerostate.cli.run import interpreter
 from zerostate.cli.run.messages import claim_stderr, note
 from zerostate.cli.run.settings import RunSettings
@@ -190,25 +191,26 @@ def _choose_destination(options: argparse.Namespace) -> RunSettings:
         environ[_ENDPOINT] = options.endpoint
     url: str = (options.url or DEFAULT_UI_URL).rstrip("/")
     url = url if "://" in url else f"http://{url}"
+    shown = without_credentials(url)
     if environ.get("OTEL_TRACES_EXPORTER", "").strip() not in {"", "otlp"}:
-        return RunSettings(ui_url=url if options.url else "")
+        return RunSettings(ui_url=shown if options.url else "")
     # A configured receiver is used even if it is down: the exporter retries.
     if endpoint := environ.get(_TRACES_ENDPOINT) or environ.get(_ENDPOINT):
         is_default = endpoint.removeprefix("http://").startswith(
             ("localhost:4317", "localhost:4318", "127.0.0.1:4317", "127.0.0.1:4318")
         )
         is_known = options.url or (is_default and find_receiver(url))
-        return RunSettings(ui_url=url if is_known else "")
+        return RunSettings(ui_url=shown if is_known else "")
     receiver = find_receiver(url)
     if receiver is None:
-        note(f"no stack at {url}; the trace will be printed when the program exits")
+        note(f"no stack at {shown}; the trace will be printed when the program exits")
         return RunSettings(prints_tree=True)
     # Every exporter finds the default receiver, and the variables would send the
     # program's own gRPC exporter to the HTTP port.
     if receiver != _DEFAULT_RECEIVER or _PROTOCOL in environ:
         environ[_ENDPOINT] = receiver
         environ[_PROTOCOL] = "http/protobuf"
-    return RunSettings(ui_url=url)
+    return RunSettings(ui_url=shown)
 
 
 def find_receiver(ui_url: str) -> str | None:
@@ -219,6 +221,7 @@ def find_receiver(ui_url: str) -> str | None:
     """
     from http import client  # noqa: PLC0415  # slow to import
 
+    shown = without_credentials(ui_url)
     try:
         parts = urlsplit(ui_url)
         kind = {"http": client.HTTPConnection, "https": client.HTTPSConnection}[
@@ -227,9 +230,9 @@ def find_receiver(ui_url: str) -> str | None:
         host = parts.hostname or ""
         connection = kind(host, parts.port, timeout=DISCOVERY_TIMEOUT_S)
     except (KeyError, ValueError, client.HTTPException) as error:
-        raise ConfigError(f"--url: {ui_url!r} is not an http or https URL") from error
+        raise ConfigError(f"--url: {shown!r} is not an http or https URL") from error
     token = os.environ.get("ZEROSTATE_TOKEN", "").strip()
-    headers = {"Authorization": f"Bearer {token}"} if token else {}
+    headers = credential_headers(ui_url, token)
     try:
         if parts.scheme == "http" and is_loopback(host):
             connection.timeout = LOOPBACK_CONNECT_TIMEOUT_S
@@ -238,9 +241,11 @@ def find_receiver(ui_url: str) -> str | None:
         connection.request("GET", f"{parts.path}/api/zs/about", headers=headers)
         response = connection.getresponse()
         if response.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
+            needed = "a read token; set ZEROSTATE_TOKEN"
+            if response.getheader("WWW-Authenticate", "").lower().startswith("basic"):
+                needed = "a proxy's user and password; add them to --url"
             raise ConfigError(
-                f"the stack at {ui_url} requires a read token; set ZEROSTATE_TOKEN, or"
-                " pass --endpoint"
+                f"the stack at {shown} requires {needed}, or pass --endpoint"
             )
         receiver = json.loads(response.read(MAX_ABOUT_BYTES))["otlpHttp"]
     except (OSError, client.HTTPException, ValueError, KeyError, TypeError):
@@ -249,7 +254,7 @@ def find_receiver(ui_url: str) -> str | None:
         connection.close()
     if not receiver:
         raise ConfigError(
-            f"the stack at {ui_url} has no OTLP/HTTP receiver; pass --endpoint"
+            f"the stack at {shown} has no OTLP/HTTP receiver; pass --endpoint"
         )
     # The stack does not know its externally visible host name.
     reported = urlsplit(str(receiver))

@@ -11,6 +11,7 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from zerostate._base.loopback import is_loopback
+from zerostate._base.url_credentials import TOKEN_HEADER
 from zerostate.stack.access.audit import AuditLog, attach
 from zerostate.stack.access.denials import attach_denials
 from zerostate.stack.access.ingest_auth import bearer_secret, expiry_message
@@ -205,7 +206,7 @@ class AccessGuard:
         self, tokens: Tokens, request: Request, host: str
     ) -> Response | None:
         cookie = cookie_name(request.scope["scheme"], host)
-        bearer = bearer_secret(request.headers)
+        bearer = request.headers.get(TOKEN_HEADER) or bearer_secret(request.headers)
         user = forwarded_user(request.scope)
         # A proxy may pass on its own bearer token, so an unknown one is not an error.
         token = tokens.find(bearer)
