@@ -43,6 +43,7 @@ _HINTS: Final = {
     "executor_busy": "increase --queue to wait longer for a free executor, or add "
     "executors or workers",
     "spot_check": "add an executor; see 'Verification' in the manual",
+    "not_reproduced": "add an executor; see 'Verification' in the manual",
     "spot_check_dispute": "add a third executor to decide, or use --spot-check-by local",
     "task_ended": "run 'zerostate task result ID' to see the outcome",
     "task_interrupted": "resubmit the task or check it again later: if its executor "

@@ -64,6 +64,7 @@
       + ReorganisedError        a reorganisation dropped a confirmed block
   - EvidenceError               invalid receipt or channel state
   - SpotCheckError              a result differs from its re-execution
+    . NotReproducedError        it differs, but its engine or host may explain that
   - SpotCheckDisputeError       executors' results differ, without a majority
   - TaskDeadlineError           no result before the requester's deadline
   - TaskEndedError              too late to cancel the task
@@ -134,6 +135,7 @@ from zerostate.errors.guild import NoExecutorError as NoExecutorError
 from zerostate.errors.guild import NotAMemberError as NotAMemberError
 from zerostate.errors.guild import OldEpochError as OldEpochError
 from zerostate.errors.guild import UnknownEpochError as UnknownEpochError
+from zerostate.errors.node import NotReproducedError as NotReproducedError
 from zerostate.errors.node import SpotCheckDisputeError as SpotCheckDisputeError
 from zerostate.errors.node import SpotCheckError as SpotCheckError
 from zerostate.errors.node import TaskDeadlineError as TaskDeadlineError

@@ -9,6 +9,12 @@ class SpotCheckError(ZeroStateError):
     code = "spot_check"
 
 
+class NotReproducedError(SpotCheckError):
+    """A failure or a price was not reproduced, possibly because of its engine or host."""
+
+    code = "not_reproduced"
+
+
 class SpotCheckDisputeError(ZeroStateError):
     """The results of two executors differ, and no third executor confirmed either."""
 

@@ -37,6 +37,13 @@ MAX_RECEIPT_BYTES: Final = 4096
 OUTCOME_OK: Final = "ok"
 """Outcome of a task that exited with code 0."""
 
+ENGINE_DEPENDENT_TRAPS: Final = frozenset({"stack_overflow"})
+"""Traps that depend on the engine's stack layout.
+
+Interrupts are not included: they enforce the output limit, which is deterministic, and
+the deadline, which has its own outcome.
+"""
+
 MAX_UINT: Final = 2**63 - 1
 """Maximum integer in a receipt, so that it fits in a signed 64-bit type."""
 

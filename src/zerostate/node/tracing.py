@@ -272,6 +272,10 @@ class TaskSpanRecorder:
         if prices:
             self._span.set_attribute(attr.RERUN_COST, min(sum(prices), _MAX_INT))
 
+    def unreproduced(self, executors: Sequence[PeerId]) -> None:
+        if executors:
+            self._span.set_attribute(attr.TASK_UNREPRODUCED, " ".join(executors))
+
     def untraced_guild(self, guild_id: str) -> None:
         """Record the task's guild, which has no ``guild.create`` span."""
         self._span.set_attribute(attr.GUILD_ID, guild_id)

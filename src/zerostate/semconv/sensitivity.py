@@ -129,6 +129,7 @@ SENSITIVITY: Final[Mapping[str, Sensitivity]] = {
     "task.rerun.verdict": "guild",
     "task.transfer.cached": "guild",
     "task.transfer.size": "guild",
+    "task.unreproduced": "guild",
     "task.wall_time_ns": "guild",
     "wasm.code.origin": "public",
     "wasm.engine.version": "public",

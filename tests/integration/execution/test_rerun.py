@@ -1,6 +1,7 @@
 """Receipt verification by re-execution."""
 
 import dataclasses
+import hashlib
 
 import pytest
 
@@ -19,13 +20,14 @@ async def receipt_of(runner, order):
         return exc.receipt
 
 
-async def verdict_of(runner, order, receipt):
+async def verdict_of(runner, order, receipt, **options):
     return await verify_by_rerun(
         runner,
         receipt,
         manifest=order.manifest,
         module=order.module,
         task_input=order.input,
+        **options,
     )
 
 
@@ -150,6 +152,39 @@ async def test_different_engine_can_confirm_but_not_contradict(bench, runner):
 
     assert (same.verdict, different.verdict) == ("confirmed", "undecided")
     assert "wasmtime 49.0.0 in the receipt" in different.reasons[0]
+
+
+async def test_strict_rerun_confirms_a_real_stack_overflow(bench, runner):
+    order = bench.order(STACK)
+    receipt = forged(bench, await receipt_of(runner, order), engine_version="other")
+
+    result = await verdict_of(runner, order, receipt, is_strict=True)
+
+    assert result.verdict == "confirmed"
+
+
+@pytest.mark.parametrize(
+    ("claim", "verdict", "may_be_honest"),
+    [
+        ({"outcome": "trap", "trap": "stack_overflow"}, "contradicted", True),
+        ({"outcome": "deadline"}, "contradicted", True),
+        ({"outcome": "out_of_fuel", "engine_version": "other"}, "contradicted", True),
+        ({"outcome": "out_of_fuel"}, "contradicted", False),
+        ({"outcome": "bundle"}, "contradicted", False),
+        ({"outcome": "worker_lost"}, "undecided", False),
+    ],
+    ids=str,
+)
+async def test_strict_rerun_judges_a_claimed_failure(
+    bench, runner, claim, verdict, may_be_honest
+):
+    order = bench.order("word_count", stdin=b"abc")
+    failure = {"output_sha256": hashlib.sha256().hexdigest(), "price": 0, **claim}
+    receipt = forged(bench, await receipt_of(runner, order), **failure)
+
+    result = await verdict_of(runner, order, receipt, is_strict=True)
+
+    assert (result.verdict, result.may_be_honest) == (verdict, may_be_honest)
 
 
 async def test_rerun_emits_phase_spans_but_no_receipt(bench, runner):

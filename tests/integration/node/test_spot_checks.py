@@ -1,5 +1,6 @@
 """Spot checks: a false result is not paid, and its task is rerun elsewhere."""
 
+from dataclasses import replace
 from types import MethodType
 
 import pytest
@@ -15,6 +16,7 @@ from integration.node.test_lost_executors import FIRST, SECOND, paid_by
 from kit.node.dishonest import falsifying
 from kit.node.task_world import open_world
 from kit.stack.recorded_task import recording_of
+from zerostate.errors import DeadlineError, ExitCodeError
 from zerostate.execution.examples import sha256_module
 from zerostate.execution.proof import ProofFiles, verify
 from zerostate.execution.runner import TaskRunner
@@ -80,6 +82,30 @@ async def test_false_result_is_not_paid_and_is_rerun_elsewhere(
     verdict = recording.verify().result
     assert (verdict.verdict, verdict.reasons) == ("verified", ())
     assert verdict.rerun == "replaced"
+
+
+@pytest.mark.parametrize("is_signed", [True, False], ids=["timeout", "unsigned"])
+async def test_single_task_fails_over_after_a_failure_that_proves_nothing(
+    tmp_path, is_signed
+):
+    async with open_world(tmp_path, **EXECUTORS) as world:
+        runner = world.layers["executor"].executing._runner
+        honest = runner._run
+
+        async def fail(*arguments):
+            if not is_signed:
+                raise ExitCodeError("exit code 1")
+            run = await honest(*arguments)
+            return replace(run, output=b"", failure=DeadlineError("too slow"))
+
+        runner._run = fail
+        report = await world.run(sha256_module(), spot_check_ratio=int(is_signed))
+
+        assert (report.error_code, report.executor) == (None, SECOND)
+        assert [each.executor for each in report.unreproduced] == [FIRST]
+        assert await paid_by(world) == {SECOND: report.receipt.price}
+        history = world.layers["requester"].requester._parts.history
+        assert history.quarantined() == history.suspects() == set()
 
 
 @pytest.mark.slow

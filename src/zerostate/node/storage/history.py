@@ -2,7 +2,7 @@
 
 import json
 import logging
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import asdict, dataclass, replace
@@ -17,6 +17,7 @@ from zerostate.evidence.identity import parse_peer_id
 from zerostate.ids import PeerId
 from zerostate.node.storage.disk import replace_file
 from zerostate.p2p.background import open_background, start_clean
+from zerostate.p2p.limits import BoundedDict
 
 MAX_EXECUTORS: Final = 1024
 """Maximum number of executors tracked; the least recently used is evicted first."""
@@ -29,6 +30,11 @@ MAX_FILE_BYTES: Final = 1 << 20
 
 QUARANTINE_S: Final = 3600.0
 """How long an executor receives no tasks after a failed spot check, until a restart."""
+
+MIN_UNREPRODUCED: Final = 3
+UNREPRODUCED_WINDOW_S: Final = 300.0
+"""An executor is faulty if others have completed this many of its failed tasks in this time.
+A single timeout or crash of a worker is ordinary."""
 
 WRITE_DELAY_S: Final = 1.0
 """Minimum interval between writes, to limit disk I/O. A crash loses this much history."""
@@ -92,6 +98,7 @@ class ExecutorHistory:
     def __init__(self, records: Mapping[PeerId, Record] | None = None) -> None:
         self._records = OrderedDict(records or {})
         self._quarantine_until_s: dict[PeerId, float] = {}
+        self._unreproduced_s = BoundedDict[PeerId, deque[float]](MAX_EXECUTORS)
         self.changed = trio.Event()
         """Event that is set, then replaced, whenever the history changes."""
 
@@ -121,9 +128,25 @@ class ExecutorHistory:
         }
         return frozenset(self._quarantine_until_s)
 
+    def quarantine(self, executor: PeerId) -> None:
+        """Give an executor no tasks for `QUARANTINE_S`, without making it a suspect."""
+        self._quarantine_until_s[executor] = trio.current_time() + QUARANTINE_S
+
+    def record_unreproduced(self, executor: PeerId) -> None:
+        """Note that a task that `executor` had failed has succeeded elsewhere."""
+        times_s = self._unreproduced_s.get(executor, deque(maxlen=MIN_UNREPRODUCED))
+        times_s.append(trio.current_time())
+        self._unreproduced_s[executor] = times_s
+
+    def fails_alone(self, executor: PeerId) -> bool:
+        """Return whether others have recently completed several tasks that it failed."""
+        since_s = trio.current_time() - UNREPRODUCED_WINDOW_S
+        times_s = self._unreproduced_s.get(executor, ())
+        return sum(at_s > since_s for at_s in times_s) == MIN_UNREPRODUCED
+
     def record(self, executor: PeerId, ending: AssignmentOutcome) -> None:
         if ending == "contradicted":
-            self._quarantine_until_s[executor] = trio.current_time() + QUARANTINE_S
+            self.quarantine(executor)
         self._records[executor] = self.of(executor).plus(ending)
         self._records.move_to_end(executor)
         if len(self._records) > MAX_EXECUTORS:

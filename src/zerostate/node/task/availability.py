@@ -20,6 +20,7 @@ from zerostate.clock import Clock
 from zerostate.errors import (
     MessageRefusedError,
     NoExecutorError,
+    NotReproducedError,
     OfflineError,
     P2PError,
     PacketLossError,
@@ -248,7 +249,8 @@ class ExecutorChecks:
         if executor.is_checking or executor.is_leaving or link.is_cut_off:
             return False
         # A wrong result may be the last of its job.
-        is_suspect = peer_id in self._history.quarantined()
+        is_quarantined = peer_id in self._history.quarantined()
+        is_suspect = is_quarantined or self._history.fails_alone(peer_id)
         if not is_active:
             return executor.is_due(is_suspect=is_suspect)
         is_busy = trio.current_time() - executor.used_s < CHECK_INTERVAL_S
@@ -289,7 +291,11 @@ class ExecutorChecks:
     async def _require_usable(self, peer_id: PeerId, executor: _Executor) -> None:
         """Raise an error whose message says why an executor cannot run tasks."""
         if peer_id in self._history.quarantined():
-            raise SpotCheckError("its result differed from that of a spot check")
+            if self._history.is_suspect(peer_id):
+                raise SpotCheckError("its result differed from that of a spot check")
+            raise NotReproducedError(
+                "a spot check did not reproduce its outcome or its price, so it is excluded"
+            )
         if error := self._link_error(peer_id):
             raise error
         try:
@@ -311,6 +317,8 @@ class ExecutorChecks:
                 ) from exc
         except RequestTimeoutError as exc:
             raise RequestTimeoutError(_SILENT) from exc
+        if self._history.fails_alone(peer_id):
+            raise NotReproducedError("it failed tasks that other executors completed")
 
     async def _require_right_clock(self, peer_id: PeerId) -> None:
         report = await self._peers.health.check(peer_id)

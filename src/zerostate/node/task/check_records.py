@@ -24,7 +24,7 @@ class Ballot:
     """Executors that may not run a further check."""
 
     votes: list[Receipt] = field(default_factory=list)
-    """One deterministic result per executor, starting with the checked one."""
+    """One result per executor, starting with the checked one."""
 
     attempts: int = 0
     problem: str = "an earlier check was inconclusive"

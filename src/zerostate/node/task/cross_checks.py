@@ -12,7 +12,12 @@ from typing import Final, NamedTuple, final
 import trio
 
 from zerostate.evidence.receipt import Receipt
-from zerostate.execution.rerun import receipt_differences, why_undecidable
+from zerostate.execution.manifest import PriceTerms
+from zerostate.execution.rerun import (
+    depends_on_executor,
+    overcharge,
+    receipt_differences,
+)
 from zerostate.execution.signed_manifest import open_manifest
 from zerostate.execution.tracing import record_rerun
 from zerostate.ids import new_task_id
@@ -48,6 +53,9 @@ class Finding(NamedTuple):
 
     reasons: tuple[str, ...] = ()
 
+    may_be_honest: bool = False
+    """Whether the executor's engine or host may explain a contradiction."""
+
 
 def repetition(task: Task, assignment: Assignment) -> Task:
     """Return `task` such that its result is comparable with that of `assignment`."""
@@ -71,14 +79,55 @@ async def after_restart(task: Task, archive: TaskArchive) -> Task:
     return task
 
 
-def tally(receipt: Receipt, others: Sequence[Receipt]) -> Finding | None:
-    """Compare a result with those of other executors; return None if there is no majority."""
-    if any(not receipt_differences(receipt, other) for other in others):
+def tally(
+    receipt: Receipt, terms: PriceTerms, others: Sequence[Receipt]
+) -> Finding | None:
+    """Compare a result with those of other executors; return None if there is no majority.
+
+    If only the billed fuel differs, either executor may have misstated it. A price is
+    therefore too high only if it exceeds that for the fuel of both others.
+    """
+    agreeing = [other for other in others if not receipt_differences(receipt, other)]
+    is_equal = any(other.fuel_used == receipt.fuel_used for other in agreeing)
+    if is_equal or (agreeing and not terms.per_gigafuel):
         return Finding("confirmed")
     match others:
+        case [first, second] if agreeing:
+            excess = [overcharge(receipt, other, terms) for other in agreeing]
+            if not all(excess):
+                return Finding("confirmed")
+            if len(agreeing) == len(others):
+                return Finding("contradicted", (excess[0],), may_be_honest=True)
         case [first, second] if not receipt_differences(first, second):
-            return Finding("contradicted", receipt_differences(receipt, first))
+            return _contradiction(receipt, first)
     return None
+
+
+def without_majority(
+    receipt: Receipt, terms: PriceTerms, others: Sequence[Receipt], problem: str
+) -> Finding:
+    """Judge a result that `tally` leaves open. `problem` is why there is no further vote."""
+    if not others:
+        return Finding("undecided", (f"no second result: {problem}",))
+    third = "all three differ" if len(others) > 1 else problem
+    missing = f"no deciding result: {third}"
+    for other in others:
+        if not receipt_differences(receipt, other):
+            excess = overcharge(receipt, other, terms)
+            return (
+                Finding("undecided", (excess, missing))
+                if excess
+                else Finding("confirmed")
+            )
+    # A slow host or a small stack is no reason to stop a job.
+    is_open = all(depends_on_executor(receipt, other) for other in others)
+    reasons = (*receipt_differences(receipt, others[0]), missing)
+    return Finding("undecided" if is_open else "disputed", reasons)
+
+
+def _contradiction(receipt: Receipt, other: Receipt) -> Finding:
+    reasons = receipt_differences(receipt, other)
+    return Finding("contradicted", reasons, depends_on_executor(receipt, other))
 
 
 @final
@@ -86,42 +135,45 @@ class CrossChecker:
     def __init__(self, parts: RequesterContext) -> None:
         self._parts: Final = parts
 
-    async def check(self, receipt: Receipt, task: Task, run: RunCheck) -> Finding:
+    async def check(
+        self, receipt: Receipt, terms: PriceTerms, task: Task, run: RunCheck
+    ) -> Finding:
         """Judge the verified receipt of a task or of a check, in a ``task.rerun`` span.
 
         At most `MAX_VOTES` executions of a task are paid, even across restarts: no check
         starts once an earlier one has been paid.
         """
         with self._parts.tracer.trace_rerun(receipt.task_id) as span:
-            finding = await self._judge(receipt, task, run, span)
+            finding = await self._judge(receipt, terms, task, run, span)
             record_rerun(span, finding.verdict)
             return finding
 
     async def _judge(
-        self, receipt: Receipt, task: Task, run: RunCheck, span: RerunSpan
+        self,
+        receipt: Receipt,
+        terms: PriceTerms,
+        task: Task,
+        run: RunCheck,
+        span: RerunSpan,
     ) -> Finding:
-        if reason := why_undecidable(receipt.outcome, receipt.trap):
-            return Finding("undecided", (reason,))
         earlier = task.report.checks
         if majority := [check.receipt for check in earlier if check.is_confirmed]:
-            differences = [receipt_differences(receipt, other) for other in majority]
-            reasons = min(differences, key=len)
-            return Finding("contradicted" if reasons else "confirmed", reasons)
+            closest = min(majority, key=lambda e: len(receipt_differences(receipt, e)))
+            if receipt_differences(receipt, closest):
+                return _contradiction(receipt, closest)
+            return tally(receipt, terms, majority) or without_majority(
+                receipt, terms, majority, "the checks have been paid"
+            )
         ballot = task.ballot or Ballot(task.report, set(self._parts.history.suspects()))
         ballot.excluded.add(receipt.executor)
         ballot.votes.append(receipt)
         while True:
             others = [vote for vote in ballot.votes if vote is not receipt]
-            if finding := tally(receipt, others):
+            if finding := tally(receipt, terms, others):
                 return finding
             if not _may_continue(ballot):
-                break
+                return without_majority(receipt, terms, others, ballot.problem)
             await self._run_check(task, ballot, run, span)
-        if not others:
-            return Finding("undecided", (f"no second result: {ballot.problem}",))
-        reasons = receipt_differences(receipt, others[0])
-        third = "all three differ" if len(others) > 1 else ballot.problem
-        return Finding("disputed", (*reasons, f"no deciding result: {third}"))
 
     async def _run_check(
         self, task: Task, ballot: Ballot, run: RunCheck, span: RerunSpan
@@ -149,6 +201,7 @@ class CrossChecker:
                 await record_check(parts.archive, checked.task_id, check.task_id)
                 await load_checks(parts.archive, checked)
                 checked.mismatches += check.mismatches
+                checked.unreproduced += check.unreproduced
         was_assigned = check.is_outstanding or check.outcome or check.spot_check
         if check.executor is not None and was_assigned:
             ballot.excluded.add(check.executor)

@@ -75,7 +75,7 @@ class Task:
     ballot: Ballot | None = None
     """Set if the task checks the result of another."""
     crashed: set[PeerId] = field(default_factory=set)
-    """Executors whose worker died during the task, which may not run it again."""
+    """Executors that have failed the task for reasons of their own, and may not run it again."""
 
 
 @final

@@ -5,11 +5,11 @@ from dataclasses import replace
 import trio
 
 from zerostate.errors import (
+    ExecutionError,
     PeerLostError,
     SpotCheckError,
     TaskDeadlineError,
     TaskInterruptedError,
-    WorkerLostError,
     ZeroStateError,
 )
 from zerostate.node.task.assignment import Assignments
@@ -90,6 +90,6 @@ def _stage(cause: ZeroStateError, executor: str) -> tuple[str, str]:
         return "task.rejected", f"{cause}; searching for another executor"
     if isinstance(cause, TaskDeadlineError):
         return "task.lost", f"{executor} timed out; task requeued"
-    if isinstance(cause, TaskInterruptedError | WorkerLostError):
+    if isinstance(cause, TaskInterruptedError | ExecutionError):
         return "task.lost", f"{cause}; task requeued"
     return "task.lost", f"{executor} disconnected; searching for another executor"

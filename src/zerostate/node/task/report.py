@@ -14,13 +14,19 @@ from zerostate.errors import (
     ExecutorBusyError,
     GuildEndedError,
     GuildNotFoundError,
+    InputFileError,
+    InvalidQueryError,
+    NotReproducedError,
     PeerLostError,
     PeerUnreachableError,
     RemoteError,
     RequestTimeoutError,
+    SpotCheckDisputeError,
     SpotCheckError,
     StoreUnavailableError,
     TaskDeadlineError,
+    TaskInterruptedError,
+    TaskNotFoundError,
     WorkerLostError,
     ZeroStateError,
 )
@@ -53,6 +59,21 @@ _DISCONNECT_CODES: Final = frozenset(
 
 _EXECUTOR_FAULTS: Final = (ExecutorBusyError, WorkerLostError)
 """Failures that have a receipt but are caused by the executor, not the module."""
+
+_REQUESTER_CODES: Final = frozenset(
+    error.code
+    for error in (
+        InputFileError,
+        InvalidQueryError,
+        NotReproducedError,
+        SpotCheckDisputeError,
+        SpotCheckError,
+        TaskDeadlineError,
+        TaskInterruptedError,
+        TaskNotFoundError,
+    )
+)
+"""Findings of the requester. By claiming one, an executor could stop a job or escape blame."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +129,7 @@ class AmountDue:
 @final
 @dataclass(frozen=True, slots=True)
 class Mismatch:
-    """A result that failed a spot check, and was not paid."""
+    """An executor's result that another run did not match."""
 
     executor: PeerId
     reason: str
@@ -163,6 +184,9 @@ class TaskReport:
     spot_check_reason: str = ""
     """Why that verdict is not ``confirmed``."""
     mismatches: list[Mismatch] = field(default_factory=list)
+    """The results that failed a spot check, and were not paid."""
+    unreproduced: list[Mismatch] = field(default_factory=list)
+    """Failures and prices that were not reproduced, but do not prove dishonesty."""
     checks: list[AcceptedCheck] = field(default_factory=list)
     checked_task: TaskId | None = None
     """If this task is a check, the task whose result it checks."""
@@ -196,7 +220,9 @@ class TaskReport:
             "checks": [accepted.as_json() for accepted in self.checks],
             "checked_task": self.checked_task,
         }
+        unreproduced = [asdict(mismatch) for mismatch in self.unreproduced]
         return {
+            **({"unreproduced": unreproduced} if unreproduced else {}),
             **({"spot_check": check} if self.spot_check or self.checks else {}),
             **({"warning": _OLD_SEED_WARNING} if self.has_old_seed else {}),
             "trace_id": self.trace_id,
@@ -260,8 +286,12 @@ def is_disk_refusal(failure: BaseException) -> bool:
 
 
 def known_code(code: str) -> str:
-    """Map unknown error codes to a generic one, since the code becomes a span attribute."""
-    return code if code in ERROR_CODES else RemoteError.code
+    """Map a code that an executor may not claim to a generic one.
+
+    The code becomes a span attribute, and decides whether a job retries the task.
+    """
+    is_allowed = code in ERROR_CODES and code not in _REQUESTER_CODES
+    return code if is_allowed else RemoteError.code
 
 
 def classify_outcome(
@@ -276,7 +306,7 @@ def classify_outcome(
     if isinstance(failure, TaskDeadlineError):
         return "late"
     if isinstance(failure, SpotCheckError):
-        return "contradicted"
+        return "failed" if isinstance(failure, NotReproducedError) else "contradicted"
     if not is_proved or isinstance(failure, _EXECUTOR_FAULTS):
         return "failed"
     return "completed"

@@ -12,6 +12,7 @@ from typing import Final, final
 import trio
 
 from zerostate.errors import (
+    DeadlineError,
     ExecutionError,
     PeerLostError,
     SpotCheckDisputeError,
@@ -21,6 +22,8 @@ from zerostate.errors import (
     WorkerLostError,
     ZeroStateError,
 )
+from zerostate.evidence.receipt import OUTCOME_OK
+from zerostate.execution.rerun import DETERMINISTIC
 from zerostate.ids import TaskId, new_task_id
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.progress import BufferedProgress, Progress
@@ -50,6 +53,7 @@ from zerostate.node.task.report import (
     failure_of,
     is_disconnect,
 )
+from zerostate.node.task.reported_failures import ReportedFailures, Work
 from zerostate.node.task.spot_checks import SpotChecker
 from zerostate.node.tracing import RerunSpan, TaskSpanRecorder, link_check
 from zerostate.telemetry import TraceCarrier
@@ -104,6 +108,7 @@ class Requester:
         self._checker: Final = checker
         self._parts: Final = parts
         parts.archive.link_from(parts.pending.shared_directory)
+        self._failures: Final = ReportedFailures(parts.history)
         self._completion: Final = TaskCompletion(parts)
         self._proofs = TaskProofs(parts.archive, parts.debts)
         self.late: Final = LateResults(
@@ -271,6 +276,8 @@ class Requester:
                 finally:
                     notes.outcome(report.executor, report.owed and report.owed.due)
                     notes.check_cost([check.receipt.price for check in report.checks])
+                    refuted = (*report.mismatches, *report.unreproduced)
+                    notes.unreproduced([each.executor for each in refuted])
         except ZeroStateError as exc:
             limit = report.executor and self._parts.peers.relay_limit(report.executor)
             if limit and not isinstance(exc, ExecutionError):
@@ -344,7 +351,8 @@ class Requester:
             try:
                 accepted = await reassign(accepted, failure)
             except ZeroStateError:
-                if assignment.result and assignment.executor in task.crashed:
+                is_crash = assignment.executor in task.crashed
+                if assignment.result and is_crash and not assignment.is_rejected:
                     # It is the outcome after all, so archive and raise it.
                     within = TraceCarrier.inject()
                     await self._take(assignment.result, assignment, task.report, within)
@@ -371,6 +379,7 @@ class Requester:
         """Wait for the result, verify it, and update the executor's history."""
         assignment, peers = accepted.assignment, self._parts.peers
         report, executor = task.report, assignment.executor
+        work = Work(assignment.files, task.submission.deadline_s)
         within = TraceCarrier.inject()
         try:
             with self._parts.tracer.trace_result(report.task_id, executor=executor):
@@ -381,8 +390,7 @@ class Requester:
                 report.is_outstanding = False
                 await self._persist_winner(assignment)
                 # The client of a job retries this itself, under a new task id.
-                faults = (WorkerLostError.code, StoreUnavailableError.code)
-                is_crash = result.outcome in faults and not task.submission.job
+                is_crash = _is_executors_fault(result) and not task.submission.job
                 if is_crash and assignment.may_retry and len(peers.connected()) > 1:
                     task.crashed.add(executor)
                     raise failure_of(result)
@@ -405,8 +413,12 @@ class Requester:
             ending = classify_outcome(exc, is_proved=report.receipt_verified)
             assignment.has_failed = ending != "completed"
             self._parts.history.record(executor, ending)
+            if not (report.receipt_verified and report.spot_check == "confirmed"):
+                self._failures.add(work, executor, exc)
             raise
         self._parts.history.record(executor, classify_outcome(None, is_proved=True))
+        if report.spot_check != "undecided":
+            report.unreproduced += self._failures.refute(work, executor)
 
     async def _persist_winner(self, assignment: Assignment) -> None:
         """Record whose receipt a restart must expect, if the task has had a backup."""
@@ -433,6 +445,19 @@ class Requester:
             assignment.is_persisted = report.kept_in is not None or not result.receipt
             report.is_outstanding = not assignment.is_persisted
             assignment.taken.set()
+
+
+def _is_executors_fault(result: pb.TaskResult) -> bool:
+    """Return whether a failure says nothing about the module.
+
+    An honest executor signs every failure of a module, and only a receipt can be checked.
+    """
+    if result.outcome in (WorkerLostError.code, StoreUnavailableError.code):
+        return True
+    blames_module = result.outcome in {*DETERMINISTIC, DeadlineError.code} - {
+        OUTCOME_OK
+    }
+    return blames_module and not result.receipt
 
 
 def _held_bytes(task: Task) -> int:

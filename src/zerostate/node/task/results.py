@@ -354,12 +354,22 @@ async def _send_while_connected(
 
 
 async def _send(peers: PeerNode, requester: PeerId, result: pb.TaskResult) -> None:
-    for part in split_result(result):
-        with untraced() if part.is_piece and part.output else nullcontext():
-            await peers.request(
+    try:
+        for part in split_result(result):
+            with untraced() if part.is_piece and part.output else nullcontext():
+                await peers.request(
+                    requester,
+                    "task_result",
+                    part.SerializeToString(),
+                    timeout_s=RESULT_TIMEOUT_S,
+                    attempts=RESULT_ATTEMPTS,
+                )
+    except RemoteError as exc:
+        if result.receipt and exc.remote_code == NotAMemberError.code:
+            _logger.warning(
+                "%s rejected the result of %s, and will not pay for it: %s",
                 requester,
-                "task_result",
-                part.SerializeToString(),
-                timeout_s=RESULT_TIMEOUT_S,
-                attempts=RESULT_ATTEMPTS,
+                result.task_id,
+                exc,
             )
+        raise

@@ -10,16 +10,25 @@ from typing import Final, final
 import trio
 
 from zerostate.errors import (
+    DeadlineError,
     EvidenceError,
     ExecutionError,
+    NotReproducedError,
     SpotCheckDisputeError,
     SpotCheckError,
     StoreUnavailableError,
     WireError,
     ZeroStateError,
 )
-from zerostate.execution.rerun import RerunVerdict, verify_by_rerun
+from zerostate.evidence.receipt import Receipt, open_receipt
+from zerostate.execution.rerun import (
+    HOST_FAULTS,
+    RerunVerdict,
+    verify_by_rerun,
+    why_undecidable,
+)
 from zerostate.execution.runner import TaskRunner
+from zerostate.execution.tracing import record_rerun
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.archive import (
     MANIFEST_NAME,
@@ -142,6 +151,7 @@ class SpotChecker:
 
         Raises:
             SpotCheckError: The result differs. Its evidence is archived without a debt.
+            NotReproducedError: The same, but an honest executor may have caused it.
             SpotCheckDisputeError: The same, but it is unknown which result is wrong.
         """
         report, executor = task.report, assignment.executor
@@ -166,6 +176,19 @@ class SpotChecker:
             error = SpotCheckDisputeError(
                 f"the result of {executor} differs from another executor's, and neither"
                 f" is paid ({reason})"
+            )
+        elif rerun.may_be_honest:
+            report.unreproduced.append(Mismatch(executor, reason))
+            # Exclusion limits the work for which an honest executor goes unpaid. A free
+            # timeout costs it nothing, and the next task may have a higher limit.
+            if _is_free_timeout(open_receipt(result.receipt)):
+                task.crashed.add(executor)
+                self._parts.history.record_unreproduced(executor)
+            else:
+                self._parts.history.quarantine(executor)
+            error = NotReproducedError(
+                f"a spot check did not reproduce the result of {executor}, which is not"
+                f" paid ({reason})"
             )
         else:
             report.mismatches.append(Mismatch(executor, reason))
@@ -199,8 +222,16 @@ class SpotChecker:
             )
         except (EvidenceError, WireError) as exc:
             return RerunVerdict("contradicted", (str(exc),), None)
+        # A job and a ballot try a timeout on another executor anyway.
+        is_retried = task.submission.job is not None or task.ballot is not None
+        if receipt.outcome in HOST_FAULTS or (is_retried and _is_free_timeout(receipt)):
+            reason = why_undecidable(receipt.outcome, receipt.trap)
+            with self._parts.tracer.trace_rerun(receipt.task_id) as span:
+                record_rerun(span, "undecided")
+            return Finding("undecided", (reason,))
         if not self._is_local(task):
-            return await self._cross.check(receipt, repetition(task, assignment), run)
+            terms, again = assignment.files.manifest.price, repetition(task, assignment)
+            return await self._cross.check(receipt, terms, again, run)
         try:
             async with self._slots:
                 return await verify_by_rerun(
@@ -213,3 +244,7 @@ class SpotChecker:
                 )
         except (ExecutionError, SpotCheckError) as exc:
             return RerunVerdict("undecided", (str(exc),), None)
+
+
+def _is_free_timeout(receipt: Receipt) -> bool:
+    return receipt.outcome == DeadlineError.code and not receipt.price

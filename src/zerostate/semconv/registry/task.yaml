@@ -77,6 +77,12 @@ attributes:
     stability: development
     examples: ["task-5b8aa5a2d2c872e8321cf37308d69df2"]
     annotations: {sensitivity: guild, constant: RERUN_OF}
+  - key: task.unreproduced
+    type: string
+    brief: The ids of the executors whose result or failure for the task's input was not reproduced, separated by spaces.
+    stability: development
+    examples: ["12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA"]
+    annotations: {sensitivity: guild, constant: TASK_UNREPRODUCED}
   - key: task.label
     type: string
     brief: The name of the task's input in its job. All attempts have the same label.
@@ -183,6 +189,8 @@ spans:
         requirement_level: {conditionally_required: Another executor checked the result.}
       - ref: task.rerun.of
         requirement_level: {conditionally_required: The task is a spot check.}
+      - ref: task.unreproduced
+        requirement_level: {conditionally_required: A spot check or another executor had a different result.}
       - ref: job.id
         requirement_level: {conditionally_required: The task is part of a job.}
       - ref: task.attempt

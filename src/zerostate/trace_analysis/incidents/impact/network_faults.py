@@ -39,6 +39,7 @@ STATES: Final = {
     "packet_loss": "losing packets",
     "no_executor": "without an executor",
     "spot_check": "excluded after a wrong result",
+    "not_reproduced": "unreliable",
     "message_refused": "unusable",
     "store_unavailable": "unusable",
     "insufficient_balance": "out of funds",

@@ -69,6 +69,7 @@ def test_names_are_those_of_the_registry():
         (("request_timeout", "it may be suspended"), "unresponsive"),
         (("store_unavailable", "it claims that its disk is full"), "unusable"),
         (("spot_check", "its result differed"), "excluded after a wrong result"),
+        (("not_reproduced", "it failed tasks that others completed"), "unreliable"),
     ],
 )
 def test_failed_checks_name_the_executor_and_the_reason(failure, state):
