@@ -3,17 +3,29 @@
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple, final
 
 from zerostate._base.failures import Failure, failure_of
-from zerostate.errors import InputFileError, PriceError, ZeroStateError
+from zerostate.errors import (
+    InputFileError,
+    NodeNotRunningError,
+    PriceError,
+    ProcessError,
+    ZeroStateError,
+)
 from zerostate.jobs.resumption import ResumableJob
 from zerostate.jobs.runner import JobRunner
 from zerostate.jobs.span import JobSpan
 
 MAX_ACTIVE: Final = 96
 """Maximum number of inputs in progress. A node assigns at most 64 tasks concurrently."""
+
+SETTLE_TIMEOUT_S: Final = 10.0
+"""How long a stopped job waits for the prices of its tasks, while its user waits too."""
+
+_NO_RESPONSE_CODES: Final = (NodeNotRunningError.code, ProcessError.code)
 
 
 class FailedInput(NamedTuple):
@@ -72,8 +84,16 @@ class FileJob:
                 task.add_done_callback(self._active.discard)
                 task.add_done_callback(lambda _: slots.release())
 
+    async def settle(self) -> None:
+        """Add the prices of interrupted tasks to the cost, if the node responds. Idempotent."""
+        if self.error is None or self.error.code not in _NO_RESPONSE_CODES:
+            with suppress(TimeoutError, ZeroStateError):  # the tasks remain unsettled
+                async with asyncio.timeout(SETTLE_TIMEOUT_S):
+                    await self._resumable.settle_interrupted()
+
     async def end(self) -> None:
         """End the job's span, with the totals of this run."""
+        await self.settle()
         error_code = self.error.code if self.error else ""
         suspects = self._resumable.directory.suspect_outputs().values()
         await self._span.end(self._runner.cost, error_code, suspects)

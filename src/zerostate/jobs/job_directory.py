@@ -133,7 +133,7 @@ class JobDirectory:
 
     Attributes:
         prices: Price of each paid task, by id.
-        unsettled: Label and reservation of the other tasks of earlier runs, by id.
+        unsettled: Label and reservation of the tasks without a recorded outcome, by id.
         trace_headers: Context of the first run's span, if there was one.
         suspects: The executors that have failed a spot check.
         unpaid: Price of each task that is not known to have been paid yet, by id.
@@ -307,6 +307,12 @@ class JobDirectory:
             self.suspects.add(executor)
             self._log({"suspect": executor})
 
+    def record_debts(self, attempt: Attempt) -> None:
+        """Record the prices of an attempt that the node has not paid yet."""
+        if prices := unconfirmed_payments(attempt.task_id, attempt.report):
+            self.unpaid.update(prices)
+            self._log({"unpaid": prices})
+
     def record_payment(self, task_id: str) -> None:
         del self.unpaid[task_id]
         self._log({"paid": task_id})
@@ -318,6 +324,9 @@ class JobDirectory:
 
     def record_reservation(self, label: str, task_id: str, amount: int) -> None:
         self._log({"task_id": task_id, "label": label, "reserved": amount})
+        if task_id not in self.prices:
+            _, earlier = self.unsettled.get(task_id, (label, 0))
+            self.unsettled[task_id] = label, max(earlier, amount)
 
     def record_settlement(self, task_id: str, price: int) -> None:
         """Record the price of an `unsettled` task whose output is not needed."""
@@ -359,9 +368,7 @@ class JobDirectory:
                     "cost": check.cost,
                 }
             )
-        if prices := unconfirmed_payments(attempt.task_id, attempt.report):
-            self.unpaid.update(prices)
-            self._append({"unpaid": prices})
+        self.record_debts(attempt)
         if (executor := attempt.unchecked_executor) is None:
             self._unchecked.pop(entry.label, None)
             self._append(asdict(entry))
@@ -369,6 +376,7 @@ class JobDirectory:
             self._unchecked[entry.label] = executor
             # A separate line, because earlier releases skip an entry with unknown fields.
             self._append(asdict(entry), {"label": entry.label, "unchecked": executor})
+        self.unsettled.pop(entry.task_id, None)
 
     def _save(self, path: Path, attempt: Attempt) -> int:
         path.parent.mkdir(parents=True, exist_ok=True)

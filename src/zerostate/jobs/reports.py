@@ -72,6 +72,14 @@ def spot_check_of(report: Response) -> SpotCheck | None:
     )
 
 
+def unreproduced_of(report: Response) -> tuple[_Mismatch, ...]:
+    """Return the failures and prices that a check or another executor did not reproduce."""
+    entries = report.get("unreproduced")
+    if not isinstance(entries, list):
+        return ()
+    return tuple(_Mismatch(each["executor"], each["reason"]) for each in entries)
+
+
 def unconfirmed_payments(task_id: str, report: Response) -> dict[str, int]:
     """Return the prices, by task id, that are due and that a report does not show as paid."""
     check = spot_check_of(report)

@@ -74,6 +74,23 @@ class ResumableJob:
                 self.directory.record_settlement(task_id, price)
         return continued
 
+    async def settle_interrupted(self) -> None:
+        """Stop the tasks without a recorded outcome, and take the cost from the journal.
+
+        An interruption can lose a response after the node has paid for it. The next run
+        still collects that output, and does not count its price again.
+
+        Raises:
+            ZeroStateError: The node did not respond, or the journal is not writable.
+        """
+        try:
+            for task_id in list(self.directory.unsettled):
+                attempt = await self._runner.stop(task_id)
+                self.directory.record_settlement(task_id, attempt.price)
+                self.directory.record_debts(attempt)
+        finally:
+            self._runner.cost = sum(self.directory.prices.values())
+
     async def process(self, label: str, source: Path | bytes) -> Processed | None:
         """Run an input and save its output, or return None if that is up to date.
 

@@ -18,12 +18,24 @@ from pathlib import Path
 from typing import Final, TypeVar, final
 
 from zerostate._base.failures import Failure
-from zerostate.errors import NodeNotRunningError, RemoteError, ZeroStateError
+from zerostate.errors import (
+    ModuleError,
+    NodeNotRunningError,
+    RemoteError,
+    ZeroStateError,
+)
+from zerostate.evidence.receipt import ENGINE_DEPENDENT_TRAPS
 from zerostate.execution.manifest import Manifest
 from zerostate.jobs.budget import CROSS_CHECKED_EXECUTIONS, Budget, fuel_within
 from zerostate.jobs.control import ControlClient, ControlError, Progress
 from zerostate.jobs.node_lookup import control_socket
-from zerostate.jobs.reports import Response, SpotCheck, object_field, spot_check_of
+from zerostate.jobs.reports import (
+    Response,
+    SpotCheck,
+    object_field,
+    spot_check_of,
+    unreproduced_of,
+)
 from zerostate.jobs.span import MAX_JOB_S, REQUEST_TIMEOUT_S, JobSpan
 from zerostate.semconv import spans
 from zerostate.semconv.task_phases import PHASES
@@ -103,6 +115,15 @@ class Attempt:
         return bool(self.task.get("executor")) and not self.report.get("receipt")
 
     @property
+    def needs_second_opinion(self) -> bool:
+        """Whether the task failed at no cost in a way that another engine may not."""
+        receipt, check = object_field(self.report, "receipt") or {}, self.spot_check
+        if receipt.get("price") or (check and check.verdict == "confirmed"):
+            return False
+        is_invalid = receipt.get("outcome") == ModuleError.code
+        return is_invalid or receipt.get("trap") in ENGINE_DEPENDENT_TRAPS
+
+    @property
     def spot_check(self) -> SpotCheck | None:
         return spot_check_of(self.report)
 
@@ -177,6 +198,8 @@ class JobRunner:
         undecided_reason: The reason of the last undecided check.
         warning: The node's last warning about a task.
         mismatches: Number of results that failed a spot check, by executor.
+        unreproduced: Number of failures and prices that were not reproduced, by executor.
+        reasons: Why each executor was last counted in one of those two.
         running: Number of tasks that an executor has accepted and not finished.
         compiling: Ids of those whose executor is compiling the module.
         waiting: Why the queued tasks have no executor, by task id.
@@ -199,6 +222,8 @@ class JobRunner:
         self._accepted = 0
         self.spot_checks: Final = Counter[str]()
         self.mismatches: Final = Counter[str]()
+        self.unreproduced: Final = Counter[str]()
+        self.reasons: Final[dict[str, str]] = {}
         self.spot_check_by: object = None
         self.check_cost = 0
         self.undecided_reason = self.warning = ""
@@ -211,6 +236,10 @@ class JobRunner:
     def cost(self) -> int:
         """Total price of the finished tasks, starting from the given amount."""
         return self._budget.cost
+
+    @cost.setter
+    def cost(self, amount: int) -> None:
+        self._budget.cost = amount
 
     def wait_reason(self, part: Part) -> str | None:
         """Return why an unfinished part is not executing, if known. Thread-safe."""
@@ -233,7 +262,7 @@ class JobRunner:
             ProcessError: The node did not respond or restart in time.
         """
         retries, accepted_before = self._retries, self._accepted
-        insufficient = 0
+        insufficient, was_doubted = 0, False
         # Pinned, so that the reservation holds if the node restarts with another setting.
         part.params = {"spot_check_by": self.spot_check_by, **part.params}
         executions = CROSS_CHECKED_EXECUTIONS if part.is_cross_checked else 1
@@ -253,9 +282,12 @@ class JobRunner:
             if attempt.failure is None or part.is_stopping:
                 return attempt
             code = attempt.failure.code
-            if code in _FINAL_CODES and attempt.is_unsigned:
-                # A claim without a receipt escapes spot checks, so it is not final.
+            # Only once, so that a program that really fails does not run everywhere.
+            is_doubted = attempt.needs_second_opinion and retries and not was_doubted
+            # A claim without a receipt escapes spot checks, so it is not final either.
+            if is_doubted or (code in _FINAL_CODES and attempt.is_unsigned):
                 code = RemoteError.code
+                was_doubted |= attempt.needs_second_opinion and attempt.is_new
             # An attempt of an earlier run may have had a lower limit than this one.
             is_limited = part.fuel < part.manifest.limits.fuel or not attempt.is_new
             is_starved = code == "out_of_fuel" and is_limited
@@ -282,20 +314,30 @@ class JobRunner:
         if attempt.task_id not in part.counted:
             self._budget.cost += attempt.price
         self.warning = str(attempt.report.get("warning", self.warning))
+        for executor, reason in unreproduced_of(attempt.report):
+            self.unreproduced[executor] += 1
+            self.reasons[executor] = reason
         if check := attempt.spot_check:
+            self.reasons.update(check.mismatches)
             self.spot_checks[check.verdict] += 1
             self.mismatches.update(executor for executor, _ in check.mismatches)
             self.check_cost += check.cost
-            if check.verdict == "undecided" and check.reason:
+            is_accepted = attempt.failure is None or attempt.price
+            if check.verdict == "undecided" and check.reason and is_accepted:
                 self.undecided_reason = check.reason
 
     async def settle(self, task_id: str) -> int:
         """Stop a task that is no longer needed; add its final price to the cost and return it."""
-        price = await _retry_while_restarting(lambda: self._stop(task_id))
-        self._budget.cost += price
-        return price
+        attempt = await _retry_while_restarting(lambda: self.stop(task_id))
+        self._budget.cost += attempt.price
+        return attempt.price
 
-    async def _stop(self, task_id: str) -> int:
+    async def stop(self, task_id: str) -> Attempt:
+        """Stop a task if it exists, and return its final report. The cost does not change.
+
+        Raises:
+            ZeroStateError: The node did not respond, or the task did not end in time.
+        """
         params = {"task_id": task_id}
         report: Response = {}
         # A task that cannot be cancelled must end before it can be abandoned, and
@@ -307,7 +349,9 @@ class JobRunner:
                 if exc.reported.code == "invalid_query":
                     raise
                 report = exc.data
-        return Attempt(task_id, 0, report, None).price
+                if exc.reported.code == "task_not_found" and not report:
+                    break  # most inputs of an interrupted job were never submitted
+        return Attempt(task_id, 0, report, None)
 
     async def _attempt(self, part: Part) -> Attempt:
         await self._queue_slots.acquire()

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import signal
 import tempfile
 from pathlib import Path
 
@@ -25,12 +26,20 @@ class PayingNode:
         self.info = {}
         self.check_prices = []
         self.is_response_lost = False
+        self.interrupts = []
+        """The methods whose next response is lost to Ctrl-C, in order."""
 
     @property
     def paid(self):
         return len(self.reports) * (PRICE + sum(self.check_prices))
 
     async def call(self, method, params, *, timeout_s, on_progress=None):
+        if self.interrupts[:1] == [method]:
+            del self.interrupts[0]
+            if method == "job_submit":
+                self._submit(params, on_progress)
+            signal.raise_signal(signal.SIGINT)
+            await asyncio.Event().wait()
         if method == "info":
             return self.info
         if method == "job_run":
@@ -118,6 +127,26 @@ def test_task_of_a_killed_run_counts_against_the_budget(
         summary = run(names, 2 * PRICE)
         assert node.paid == summary["cost"] == 2 * PRICE
         assert summary["completed"] == completed
+
+
+@pytest.mark.parametrize("later", [[], ["task_result"]], ids=["twice", "three times"])
+def test_cost_includes_a_payment_whose_response_is_lost_to_ctrl_c(node, run, later):
+    node.interrupts = ["job_submit", "task_cancel", *later]
+    summary = run("a", None)
+
+    assert (summary["error"]["code"], node.interrupts) == ("interrupted", [])
+    assert (summary["cost"], summary["unsettled_tasks"]) == (node.paid, 0) == (PRICE, 0)
+
+    summary = run("a", None)
+
+    assert (summary["completed"], summary["cost"], node.paid) == (1, PRICE, PRICE)
+
+
+def test_summary_counts_the_tasks_whose_price_is_unknown(node, run):
+    node.is_response_lost = True
+    summary = run("a", None)
+
+    assert (summary["cost"], summary["unsettled_tasks"]) == (0, 1)
 
 
 def test_budget_covers_checks_that_the_node_runs_on_other_executors(node, run):

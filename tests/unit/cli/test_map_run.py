@@ -271,6 +271,19 @@ def test_warning_of_the_node_is_printed_once(node, capsys):
     assert capsys.readouterr().err.count("warning: old seed") == 1
 
 
+def test_summary_names_an_executor_whose_failures_were_not_reproduced(node, capsys):
+    node.evidence = {"unreproduced": [{"executor": "12D3", "reason": "a\x1b trap"}]}
+    write("in/a", "a")
+    write("in/b", "b")
+
+    assert run("in", as_json=False) == 0
+
+    assert (
+        "warning: other runs did not reproduce 2 results of bob (12D3)\n"
+        "  last: a\\x1b trap\n"
+    ) in capsys.readouterr().out
+
+
 def test_summary_links_to_the_page_of_the_job(node, capsys):
     write("a", "")
     run("a", as_json=False)

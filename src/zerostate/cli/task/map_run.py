@@ -104,6 +104,8 @@ def run_map(
             if redo_suspect:
                 job.resumable.redone_labels = directory.suspect_outputs()
             error = run_until_stopped(job.run(inputs)) or job.files.error
+            if directory.unsettled:  # a repeated Ctrl-C aborts the job's own clean-up
+                run_until_stopped(job.files.settle())
             asyncio.run(confirm_payments(client, directory))
     if as_json:
         stopped = {} if error is None else {"error": error.as_json()}
@@ -234,10 +236,12 @@ class _Job:
             "retries": self._runner.retried,
             "cost": self._runner.cost,
             "unpaid": sum(self._directory.unpaid.values()),
+            "unsettled_tasks": len(self._directory.unsettled),
             "executors": dict(self.files.executors),
             "spot_checks": dict(self._runner.spot_checks),
             "spot_check_cost": self._runner.check_cost,
             "mismatches": dict(self._runner.mismatches),
+            "unreproduced": dict(self._runner.unreproduced),
             "suspect_outputs": list(self._directory.suspect_outputs()),
         }
 
@@ -271,9 +275,13 @@ class _Job:
             yield one_line(
                 f"warning: results with an undecided check were paid: {reason}"
             )
-        for executor, results in self._runner.mismatches.most_common():
-            noun = "result" if results == 1 else "results"
-            yield f"warning: rejected and did not pay {results} {noun} of {named(executor)}"
+        yield from _executor_warnings(self._runner, named)
+        if tasks := len(self._directory.unsettled):
+            yield (
+                f"warning: the cost omits {tasks} interrupted"
+                f" {'task' if tasks == 1 else 'tasks'} that the node may have paid; the"
+                " next run counts them"
+            )
         yield from suspect_output_lines(self._directory.suspect_outputs(), named)
         if url := self._trace.get("job_url"):
             yield one_line(f"View it at {url}")
@@ -281,6 +289,17 @@ class _Job:
             yield "The job has no trace, because the node does not sample any."
         elif trace_id := self._trace.get("trace_id"):
             yield one_line(f"Trace {trace_id}")
+
+
+def _executor_warnings(runner: JobRunner, named: Callable[[str], str]) -> Iterator[str]:
+    for counts, finding in (
+        (runner.mismatches, "rejected and did not pay"),
+        (runner.unreproduced, "other runs did not reproduce"),
+    ):
+        for executor, results in counts.most_common():
+            noun = "result" if results == 1 else "results"
+            yield f"warning: {finding} {results} {noun} of {named(executor)}"
+            yield f"  last: {one_line(runner.reasons[executor])}"
 
 
 @contextmanager

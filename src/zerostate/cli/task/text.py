@@ -11,7 +11,7 @@ from zerostate.cli.responses import parse_optional, parse_response
 from zerostate.cli.task.live_progress import TaskProgress, format_elapsed
 from zerostate.cli.text import columns
 from zerostate.errors import ProcessError
-from zerostate.jobs.reports import object_field, spot_check_of
+from zerostate.jobs.reports import object_field, spot_check_of, unreproduced_of
 from zerostate.units import NS_PER_S
 
 MAX_OUTPUT_LINES: Final = 3
@@ -109,6 +109,8 @@ def short_lines(response: Response) -> Iterator[Line]:
 
 
 def _spot_check_lines(response: Response) -> Iterator[Line]:
+    for executor, reason in unreproduced_of(response):
+        yield one_line(f"warning: not reproduced from {executor}: {reason}"), True
     check = spot_check_of(response)
     if check is not None:
         for executor, reason in check.mismatches:
