@@ -141,11 +141,12 @@ def test_job_page_shows_executors_and_stragglers(
     trace, job = 0x10B, (attr.JOB_ID, "job-1")
     named = (job, (attr.JOB_NAME, "sum.wasm"), (attr.JOB_INPUTS, 4))
     spans = [span(trace, 1, "job.run", duration_ms=5000, attributes=named)]
+    refuted = (attr.TASK_UNREPRODUCED, "mallory")
     for number, run_ms in enumerate((100, 100, 100, 4000), 10):
         task = (attr.TASK_ID, f"task-{number}")
         label = (attr.TASK_LABEL, f"{MARKUP_NAME} {number}")
         for offset, name, attributes in (
-            (0, "task.run", (task, job, label, (attr.TASK_PRICE, 1000))),
+            (0, "task.run", (task, job, label, (attr.TASK_PRICE, 1000), refuted)),
             (10, "task.result", (task, (attr.PEER_ID, "bob"))),
         ):
             fields = {"parent": 1, "duration_ms": run_ms, "attributes": attributes}
@@ -166,6 +167,8 @@ def test_job_page_shows_executors_and_stragglers(
         expect(each.get_by_test_id("totals")).to_contain_text("4 of 4 completed")
         expect(each.get_by_test_id("executors")).to_contain_text("4,000")
         expect(each.get_by_test_id("stragglers")).to_contain_text(f"{MARKUP_NAME} 13")
+        expect(each.get_by_test_id("unreproduced")).to_contain_text("mallory")
+        expect(each.get_by_test_id("unreproduced")).to_contain_text("4 results")
         accessible(each)
     page.get_by_label("State").select_option("straggler")
     expect(page.get_by_test_id("tasks")).to_contain_text("1 of 4 tasks")

@@ -10,6 +10,7 @@ from typing import Final
 from zerostate.errors import (
     DeadlineError,
     ExecutorBusyError,
+    NotReproducedError,
     OutOfFuelError,
     SpotCheckError,
     TaskInterruptedError,
@@ -96,7 +97,12 @@ MAX_COMPILATIONS: Final = 64
 """Number of an executor's latest compilation spans that an execution is compared with."""
 
 _EXECUTOR_FAULTS: Final = frozenset(
-    {ExecutorBusyError.code, SpotCheckError.code, WorkerLostError.code}
+    {
+        ExecutorBusyError.code,
+        NotReproducedError.code,
+        SpotCheckError.code,
+        WorkerLostError.code,
+    }
 )
 """Failures that have a receipt, but were not caused by the program."""
 

@@ -235,7 +235,10 @@ def _executors(
 ) -> list[JobExecutor]:
     executions: defaultdict[str, list[Execution]] = defaultdict(list)
     costs, inputs = Counter[str](), Counter[tuple[str, str]]()
+    unreproduced = Counter[str]()
     for task in tasks:
+        for run in task.runs:
+            unreproduced.update(run.text(attr.TASK_UNREPRODUCED).split())
         if task.executor:
             costs[task.executor] += task.price
             inputs[task.executor, task.state] += not task.is_superseded
@@ -247,7 +250,7 @@ def _executors(
                     own.pop()
             executions[execution.executor].append(execution)
     entries: list[JobExecutor] = []
-    for peer_id in sorted(executions.keys() | costs.keys()):
+    for peer_id in sorted(executions.keys() | costs.keys() | unreproduced.keys()):
         own = executions[peer_id]
         states = Counter(execution.state for execution in own)
         entries.append(
@@ -262,6 +265,8 @@ def _executors(
                 "cost": str(costs[peer_id]),
             }
         )
+        if unreproduced[peer_id]:
+            entries[-1]["unreproduced"] = unreproduced[peer_id]
         if peer_id in services:
             entries[-1]["service"] = services[peer_id]
     return entries

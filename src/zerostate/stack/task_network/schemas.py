@@ -233,6 +233,7 @@ class JobExecutor(TypedDict):
     peerId: str
     service: NotRequired[str]
     isDisconnected: NotRequired[bool]
+    unreproduced: NotRequired[int]
     completed: int
     failedInputs: int
     failed: int

@@ -684,6 +684,7 @@ export interface JobExecutor {
   peerId: string;
   service?: string;
   isDisconnected?: boolean;
+  unreproduced?: number;
   completed: number;
   failedInputs: number;
   failed: number;

@@ -121,6 +121,7 @@ function sections(job) {
   return [
     head(job),
     suspectsCard(job),
+    unreproducedCard(job),
     failuresCard(job),
     executorsCard(job),
     phases,
@@ -242,6 +243,36 @@ function suspectsCard(job) {
       " with ",
       h("code", {}, "--redo-suspect"),
       ".",
+    ),
+  );
+}
+
+/** @param {Job} job */
+function unreproducedCard(job) {
+  const entries = job.executors
+    .filter(({ unreproduced }) => unreproduced)
+    .map((executor) =>
+      h(
+        "li",
+        {},
+        h(
+          "p",
+          {},
+          peerName(executor),
+          h("span", {}, plural(executor.unreproduced ?? 0, "result")),
+        ),
+      ),
+    );
+  if (!entries.length) return h("div", { hidden: true });
+  return h(
+    "section",
+    { class: "card task-failure", "data-testid": "unreproduced" },
+    h("h2", {}, "Results that were not reproduced"),
+    h("ul", { class: "entries" }, ...entries),
+    h(
+      "p",
+      { class: "hint" },
+      "A spot check or another executor had a different outcome, output or price for the same input.",
     ),
   );
 }
