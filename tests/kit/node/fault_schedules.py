@@ -5,6 +5,7 @@ import random
 import time
 from contextlib import suppress
 from dataclasses import dataclass
+from types import MappingProxyType
 
 import trio
 import trio.testing
@@ -90,6 +91,12 @@ class FaultWorld(trio.abc.Instrument):
     """
 
     has_shared_stack = False
+    inputs = INPUTS
+    executors = MappingProxyType({"bob": 2, "carol": 1})
+    """The number of workers of each executor."""
+    options = TaskOptions(
+        module=TASKS / "word_count.wasm", input=None, manifest=None, queue_s=600
+    )
 
     def __init__(self, directory, faults, monkeypatch):
         self.directory, self.faults = directory, list(faults)
@@ -104,7 +111,7 @@ class FaultWorld(trio.abc.Instrument):
 
         monkeypatch.setattr(MemoryHost, "connect", connect_unless_isolated)
         (directory / "in").mkdir()
-        for name, data in INPUTS.items():
+        for name, data in self.inputs.items():
             (directory / "in" / name).write_bytes(data)
 
     def run(self):
@@ -119,10 +126,9 @@ class FaultWorld(trio.abc.Instrument):
         executor = {"capabilities": ("wasm",), "bootstrap": (alice.address,)}
         if self.has_shared_stack:
             executor |= {"exported": self.exported, "share_spans": "none"}
-        self.peers = {
-            "alice": alice,
-            "bob": Peer("bob", self, workers=2, **executor),
-            "carol": Peer("carol", self, workers=1, **executor),
+        self.peers = {"alice": alice} | {
+            name: Peer(name, self, workers=workers, **executor)
+            for name, workers in self.executors.items()
         }
         try:
             async with open_background() as self._nursery:
@@ -149,10 +155,7 @@ class FaultWorld(trio.abc.Instrument):
 
     async def _run_job(self):
         """Run ``task map`` once; return whether it was interrupted."""
-        options = TaskOptions(
-            module=TASKS / "word_count.wasm", input=None, manifest=None, queue_s=600
-        )
-        program, output_dir = Program.load(options), self.directory / "out"
+        program, output_dir = Program.load(self.options), self.directory / "out"
         inputs = label_inputs([self.directory / "in"], output_dir)
         self._is_interrupted = was_interrupted = False
         with open_job_directory(output_dir, program.fingerprint) as directory:
