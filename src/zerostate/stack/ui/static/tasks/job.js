@@ -255,12 +255,7 @@ function unreproducedCard(job) {
       h(
         "li",
         {},
-        h(
-          "p",
-          {},
-          peerName(executor),
-          h("span", {}, plural(executor.unreproduced ?? 0, "result")),
-        ),
+        h("p", {}, peerName(executor), h("span", {}, plural(executor.unreproduced ?? 0, "result"))),
       ),
     );
   if (!entries.length) return h("div", { hidden: true });
