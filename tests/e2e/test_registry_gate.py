@@ -21,7 +21,9 @@ from kit.node.task_world import IDENTITIES, KNOWN, TASKS, open_world
 from kit.semconv_source import registry
 from unit.node.task.test_availability import _network
 from zerostate.cli.tracing import DoctorTracer
+from zerostate.errors import ExitCodeError
 from zerostate.execution.examples import sha256_module
+from zerostate.execution.runner import TaskRunner
 from zerostate.guild.context import topic_of
 from zerostate.node.app import _telemetry_config
 from zerostate.node.config import NodeConfig
@@ -110,6 +112,19 @@ async def rerun_scenario(world):
 async def cross_check_scenario(world):
     report = await world.run(sha256_module())
     assert (report.spot_check, len(report.checks)) == ("confirmed", 1)
+
+
+async def false_failure_scenario(world):
+    """Let the first executor report a failure that the second does not reproduce."""
+    with pytest.MonkeyPatch.context() as patch:
+
+        async def fail_once(*_arguments):
+            patch.undo()
+            raise ExitCodeError("exit code 1")
+
+        patch.setattr(TaskRunner, "_run", fail_once)
+        report = await world.run(sha256_module())
+    assert (report.error_code, len(report.unreproduced)) == (None, 1)
 
 
 async def member_trust_scenario(world):
@@ -238,6 +253,7 @@ async def run_scenarios(directory):
             ),
         ),
         ("bidding", BIDDERS, (bids_scenario,)),
+        ("unreproduced", BIDDERS, (false_failure_scenario,)),
         ("checked", BIDDERS | CROSS_CHECKING, (cross_check_scenario,)),
         ("jobs", {}, (polling_scenario, job_scenario)),
         # Cancellation comes last, because the task keeps running on the executor.
