@@ -39,11 +39,11 @@ _HINTS: Final = {
     "can list several relays in its settings",
     "peer_denied": "check group, allow and deny in the node's settings; 'zerostate node peers' "
     "lists bans, and 'zerostate node unban' lifts one",
+    "not_reproduced": "add an executor; see 'Verification' in the manual",
     "task_not_found": "a node retains only its 1,000 most recent tasks, across restarts",
     "executor_busy": "increase --queue to wait longer for a free executor, or add "
     "executors or workers",
     "spot_check": "add an executor; see 'Verification' in the manual",
-    "not_reproduced": "add an executor; see 'Verification' in the manual",
     "spot_check_dispute": "add a third executor to decide, or use --spot-check-by local",
     "task_ended": "run 'zerostate task result ID' to see the outcome",
     "task_interrupted": "resubmit the task or check it again later: if its executor "
