@@ -76,6 +76,12 @@ class ChainPair:
             yield
             nursery.cancel_scope.cancel()
 
+    async def idle(self, name: str, seconds: int) -> None:
+        """Let time pass without a block, once a watching party knows the chain's time."""
+        clock = getattr(self, name)._watcher._ctx.chain_clock
+        await self.eventually(lambda: clock.is_set)
+        self.clock.advance(seconds)
+
     async def until(self, name: str, channel_id: ChannelId, phase: str) -> None:
         """Wait until a party has its channel in `phase`."""
         with trio.fail_after(20):

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import reduce
 from typing import Final, Self
 
@@ -25,6 +25,7 @@ from zerostate.evidence.identity import Identity
 from zerostate.ids import ChannelId, PeerId
 from zerostate.payment.chain import Chain, OnChainChannel, TxReceipt
 from zerostate.payment.chain.account import Account
+from zerostate.payment.chain.clock import ChainClock
 from zerostate.payment.chain.model import NEWEST
 from zerostate.payment.channel.ledger import Ledger
 from zerostate.payment.config import PaymentConfig
@@ -88,6 +89,11 @@ class ChannelContext:
     own_account: Account | None
     """This peer's chain account; None if no chain is configured."""
 
+    chain_clock: ChainClock = field(init=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "chain_clock", ChainClock(self.clock))
+
     @property
     def has_chain(self) -> bool:
         return self.own_account is not None
@@ -122,7 +128,8 @@ class ChannelContext:
         return config.confirm_timeout_s if config else DEFAULT_CONFIRM_S
 
     def now_unix_s(self) -> int:
-        return self.clock.wall_ns() // 1_000_000_000
+        """Return the time by which the deadlines of channels pass."""
+        return self.chain_clock.now_unix_s()
 
     async def request(self, peer_id: PeerId, message_type: str, body: bytes) -> bytes:
         """Send a request to a counterparty with the configured timeout.

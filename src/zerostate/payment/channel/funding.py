@@ -84,7 +84,7 @@ class Funder:
         return Lifecycle(
             phase=Phase.OPENING,
             window_s=config.window_s,
-            expires_unix_s=self._ctx.now_unix_s()
+            expires_unix_s=self._ctx.chain_clock.latest_unix_s()
             + (config.ttl_s if ttl_s is None else ttl_s),
             deposit_payee=deposit_payee,
         )
@@ -108,7 +108,8 @@ class Funder:
                 f"{config.max_window_s} s, got {opening.window_s} s"
             )
         ttl_s = opening.expires_unix_s - self._ctx.now_unix_s()
-        if not MIN_REMAINING_TTL_S <= ttl_s <= MAX_TTL_S:
+        last_unix_s = self._ctx.chain_clock.latest_unix_s() + MAX_TTL_S
+        if ttl_s < MIN_REMAINING_TTL_S or opening.expires_unix_s > last_unix_s:
             raise PaymentError(
                 f"channel lifetime must be between {MIN_REMAINING_TTL_S} and {MAX_TTL_S} s, got {ttl_s} s"
             )

@@ -35,6 +35,9 @@ MAX_CONCURRENT_REQUESTS: Final = 16
 RECHECK_TICKS: Final = 16
 """Ticks between checks for transactions dropped by a reorg."""
 
+CLOCK_TICKS: Final = 16
+"""Ticks between readings of the chain's time, each of which costs an RPC request."""
+
 CLAIM_TICKS: Final = 256
 """Ticks between retries of a failed claim (for example, after running out of gas)."""
 
@@ -155,6 +158,8 @@ class Watcher:
         while self._exposed:
             self._withdraw(nursery, self._exposed.pop())
         self._start_queued_requests(nursery)
+        if self._ticks % CLOCK_TICKS == 0 or not self._ctx.chain_clock.is_set:
+            self._ctx.chain_clock.observe(await self._ctx.chain.head())
         now_s, skip = self._ctx.now_unix_s(), self._skipped
         due = await store.read(
             lambda conn: due_channels(conn, now_s, limit=MAX_DUE, skip=skip)

@@ -14,8 +14,11 @@ from zerostate.errors import (
 )
 from zerostate.payment import wire
 from zerostate.payment.chain import ChannelStatus
+from zerostate.payment.channel.watcher import CLOCK_TICKS
 from zerostate.payment.contract import CosignedState
 from zerostate.units import Minor
+
+MONTH_S = 31 * 86_400
 
 
 @pytest.fixture
@@ -147,6 +150,43 @@ async def test_expired_channel_rejects_payments_and_is_closed(world):
         assert world.wallet("payee") == 250
 
 
+async def test_local_clock_that_is_ahead_expires_no_channel(world):
+    async with world.started() as pair:
+        channel_id = await pair.open(1000, Minor(0), 600)
+        await pair.pay(channel_id, 250)
+        async with pair.watching():
+            await pair.idle("payer", 0)
+            await pair.idle("payee", 0)
+            pair.clock.jump(MONTH_S)
+            for watcher in (pair.payer._watcher, pair.payee._watcher):
+                last = watcher._ticks + CLOCK_TICKS + 1
+                await pair.eventually(lambda w=watcher, last=last: w._ticks > last)
+            await pair.pay(channel_id, 10)
+        assert world.on_chain(channel_id).status is ChannelStatus.OPEN
+
+
+async def test_channel_expires_by_the_chain_if_the_local_clock_is_behind(world):
+    async with world.started() as pair:
+        channel_id = await pair.open(1000, Minor(0), 600)
+        await pair.pay(channel_id, 250)
+        async with pair.watching():
+            await pair.idle("payer", 0)
+            world.blocks.pass_time(600)
+            await pair.until("payee", channel_id, "settled")
+
+
+async def test_lifetime_does_not_start_at_the_old_head_of_an_idle_chain(world):
+    async with world.started() as pair:
+        await pair.open(1000)
+        pair.clock.advance(24 * MONTH_S)
+        async with pair.watching():
+            await pair.idle("payer", 0)
+            await pair.idle("payee", 0)
+        channel_id = await pair.open(5000, Minor(0), 600)
+        view = await pair.view("payee", channel_id)
+        assert view.expires_unix_s == pair.clock.wall_ns() // 10**9 + 600
+
+
 async def test_payee_rejects_funding_notice_until_deposit_is_mined(world):
     async with world.started() as pair:
         blocks = world.blocks
@@ -173,7 +213,7 @@ async def test_payee_abandons_unfunded_proposal(world):
             await pair.open(1000)
         (view,) = await pair.payee.views()
         async with pair.watching("payee"):
-            pair.clock.advance(3601)
+            await pair.idle("payee", 3601)
             await pair.until("payee", view.channel_id, "settled")
         with pytest.raises(ChannelNotFundedError, match="cannot close"):
             await pair.payer.close(view.channel_id)

@@ -80,7 +80,7 @@ async def test_unfunded_channel_cannot_be_closed_and_is_abandoned(world):
                 PAYER.peer_id, wire.encode_channel_close(terms.channel_id, signed)
             )
         async with pair.watching("payee"):
-            pair.clock.advance(3601)
+            await pair.idle("payee", 3601)
             await pair.until("payee", view.channel_id, "settled")
 
 

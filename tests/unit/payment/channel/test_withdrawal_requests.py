@@ -138,7 +138,7 @@ async def test_payer_withdrawal_costs_payee_no_gas(world):
             await pair.payer.withdraw(channel_id, to_payee=Minor(1))
         await signed_for(pair, channel_id, 1)
         async with pair.watching("payee"):
-            pair.clock.advance(10 * GRACE_S)
+            await pair.idle("payee", 10 * GRACE_S)
             watcher = pair.payee._watcher
             ticks = watcher._ticks
             await pair.eventually(lambda: watcher._ticks > ticks + 5)
@@ -155,7 +155,7 @@ async def test_payee_submits_payer_withdrawal_to_limit_exposure(world):
         with pytest.raises(PaymentError):
             await pair.payer.withdraw(channel_id, to_payee=Minor(300))
         async with pair.watching("payee"):
-            pair.clock.advance(GRACE_S)
+            await pair.idle("payee", GRACE_S)
             await pair.eventually(lambda: world.wallet("payee") == 300)
 
 
