@@ -12,7 +12,8 @@ _HINTS: Final = {
     "named in its manifest; see examples/tasks/",
     "trap": "the module crashed; check its output and the trace",
     "exit_code": "the module returned this exit code; check its output. File access "
-    "requires --file or --output-dir",
+    "requires input files or an output directory ('zerostate task submit --file', "
+    "'zerostate task submit --output-dir')",
     "out_of_fuel": "the module ran out of fuel; check for an infinite loop",
     "deadline": "if the module was running, check for an infinite loop; if it was still "
     "compiling, try a smaller module, another executor, or a larger compile_timeout_s",
@@ -24,7 +25,8 @@ _HINTS: Final = {
     "guild_not_found": "run 'zerostate guild list' to see the node's guilds",
     "guild_not_formed": "run 'zerostate node peers' to check the connections. If a peer is "
     "missing, check the bootstrap setting and the bans (zerostate node unban); otherwise "
-    "check that it has the required capabilities, or increase --wait",
+    "check that it has the required capabilities, or wait longer "
+    "('zerostate task submit --queue', 'zerostate guild create --wait')",
     "guild_full": "create a new guild or wait until a member leaves; 'zerostate guild "
     "show' lists the members and the expiry time",
     "no_executor": "see the reasons above. If executors are at capacity, try again later; "
@@ -41,16 +43,17 @@ _HINTS: Final = {
     "lists bans, and 'zerostate node unban' lifts one",
     "not_reproduced": "add an executor; see 'Verification' in the manual",
     "task_not_found": "a node retains only its 1,000 most recent tasks, across restarts",
-    "executor_busy": "increase --queue to wait longer for a free executor, or add "
-    "executors or workers",
+    "executor_busy": "wait longer for a free executor ('zerostate task submit --queue'), "
+    "or add executors or workers",
     "spot_check": "add an executor; see 'Verification' in the manual",
-    "spot_check_dispute": "add a third executor to decide, or use --spot-check-by local",
+    "spot_check_dispute": "add a third executor to decide, or check on this node "
+    "('zerostate task submit --spot-check-by local')",
     "task_ended": "run 'zerostate task result ID' to see the outcome",
     "task_interrupted": "resubmit the task or check it again later: if its executor "
     "finished it and reconnects, the task is paid and its result is stored",
     "channel_not_found": "run 'zerostate channel list' to see the node's channels",
     "chain_unreachable": "check that the blockchain node is running at that address "
-    "(chain.url in the node's settings, or --chain)",
+    "(chain.url in the node's settings, or 'zerostate trace verify --chain')",
     "insufficient_gas": "fund the node's account; 'zerostate key show' prints its address",
     "query": "check that the stack is running (zerostate up) and that the URL is the one "
     "it printed",
