@@ -161,6 +161,11 @@ def run(context: typer.Context) -> int:
     return launcher.main(context.args)
 
 
+def _demo_port(name: str, default: int) -> object:
+    text = f"{name} port; 0 picks a free one. Default: {default}, if it is free."
+    return option("PORT", text, min=0, max=65535)
+
+
 @app.command()
 def demo(
     *,
@@ -197,6 +202,9 @@ def demo(
     ] = False,
     as_json: Json = False,
     peers: Annotated[int, option("N", "Peers besides the spare one, 3 to 12.")] = 3,
+    otlp_http: Annotated[int | None, _demo_port("OTLP/HTTP", 4318)] = None,
+    otlp_grpc: Annotated[int | None, _demo_port("OTLP/gRPC", 4317)] = None,
+    ui: Annotated[int | None, _demo_port("Web UI", 16686)] = None,
     data: DataDir = None,
     verbose: Verbose = False,
 ) -> int:
@@ -209,6 +217,9 @@ def demo(
         module=module,
         data_dir=data,
         peers=peers,
+        otlp_http=otlp_http,
+        otlp_grpc=otlp_grpc,
+        ui=ui,
         settle=settle,
         incident=incident,
         once=once,

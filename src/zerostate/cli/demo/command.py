@@ -61,6 +61,11 @@ class DemoOptions:
     peers: int = MIN_PEERS
     """Number of peers, not counting the stack and the chain."""
 
+    otlp_http: int | None = None
+    otlp_grpc: int | None = None
+    ui: int | None = None
+    """Ports of the stack. None selects the standard port, or a free one if it is in use."""
+
     settle: bool = False
     """Whether to settle even without `keeps_running`; ignored with `incident`."""
 
@@ -77,6 +82,16 @@ class DemoOptions:
     """Print one JSON object instead of text, then exit."""
 
     verbose: bool = False
+
+    @property
+    def ports(self) -> dict[str, int]:
+        """The ports that the user has set, by their field in `DemoPorts`."""
+        ports = {
+            "otlp_http": self.otlp_http,
+            "otlp_grpc": self.otlp_grpc,
+            "ui": self.ui,
+        }
+        return {name: port for name, port in ports.items() if port is not None}
 
     @property
     def keeps_running(self) -> bool:
@@ -237,6 +252,7 @@ class _Demo:
             has_spare=options.keeps_running and not options.incident,
             verbose=options.verbose,
             programs=self._programs,
+            ports=options.ports,
         )
         network = await start_network(plan, self._supervisor, self._progress)
         self._report.processes = network.processes()

@@ -144,9 +144,10 @@ async def start_network(
     Raises:
         ReportedError: A process reported a startup error.
         ProcessError: A process failed to start in time.
+        PortInUseError: A port that the user has set is unavailable.
     """
     for attempt in range(1, START_ATTEMPTS + 1):
-        ports = choose_ports()
+        ports = choose_ports(required=plan.ports)
         try:
             return await _start_all(plan, ports, supervisor, progress)
         except ReportedError as exc:

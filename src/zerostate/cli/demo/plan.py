@@ -3,7 +3,7 @@
 import json
 import socket
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -109,6 +109,9 @@ class NetworkPlan:
 
     programs: Programs = Programs()
 
+    ports: Mapping[str, int] = field(default_factory=dict)
+    """The ports that the user has set, by their field in `DemoPorts`."""
+
 
 def roles(peers: int, *, all_execute: bool = False) -> tuple[Role, ...]:
     members = (
@@ -166,22 +169,26 @@ def peer_spec(
     )
 
 
-def choose_ports(preferred: DemoPorts = DEFAULT_PORTS) -> DemoPorts:
-    """Return `preferred`, with each port that is in use replaced by a free one.
+def choose_ports(
+    preferred: DemoPorts = DEFAULT_PORTS, required: Mapping[str, int] | None = None
+) -> DemoPorts:
+    """Return the `required` ports, and otherwise the `preferred` or any free ones.
 
     The ports are not reserved, so binding them later may still fail.
 
     Raises:
-        PortInUseError: No port is free.
+        PortInUseError: A required port is unavailable, or no port is free.
     """
     sockets: list[socket.socket] = []
     try:
-        return DemoPorts(
-            otlp_http=_reserve_port(preferred.otlp_http, sockets),
-            otlp_grpc=_reserve_port(preferred.otlp_grpc, sockets),
-            ui=_reserve_port(preferred.ui, sockets),
-            chain=_reserve_port(preferred.chain, sockets),
-        )
+        ports = {
+            name: _reserve_port(f"--{name.replace('_', '-')}", (port,), sockets)
+            for name, port in (required or {}).items()
+        }
+        for name, port in asdict(preferred).items():
+            if name not in ports:
+                ports[name] = _reserve_port(name, (port, 0), sockets)
+        return DemoPorts(**ports)
     finally:
         for sock in sockets:
             sock.close()
@@ -241,9 +248,12 @@ def chain_settings(port: int) -> dict[str, object]:
     }
 
 
-def _reserve_port(port: int, held: list[socket.socket]) -> int:
-    """Bind `port`, or any free port, and keep the socket open so that it is not chosen twice."""
-    for candidate in (port, 0):
+def _reserve_port(
+    name: str, candidates: tuple[int, ...], held: list[socket.socket]
+) -> int:
+    """Bind the first free candidate, and keep the socket open so that it is not chosen twice."""
+    problem = ""
+    for candidate in candidates:
         bound = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         held.append(bound)
         # Treat ports in TIME_WAIT as free, as the servers do.
@@ -251,8 +261,11 @@ def _reserve_port(port: int, held: list[socket.socket]) -> int:
         try:
             bound.bind((LOOPBACK, candidate))
             bound.listen(1)
-        except OSError:
+        except OSError as exc:
+            problem = f"cannot listen on {LOOPBACK}:{candidate}: {exc.strerror}"
             continue
         number: int = bound.getsockname()[1]
         return number
-    raise PortInUseError(f"no free port on {LOOPBACK}")
+    raise PortInUseError(f"{name}: {problem}").with_hint(
+        "choose another port, or 0 for any free one"
+    )

@@ -23,6 +23,9 @@ Imports take up to 5 s of CPU time, and a loaded machine may provide only a quar
 core.
 """
 
+OVERLOAD_RATIO: Final = 4
+"""Runnable processes per core from which `START_TIMEOUT_S` may be too short."""
+
 CLIENT_GRACE_S: Final = 5.0
 """Grace period between SIGTERM and SIGKILL for peers."""
 
@@ -157,14 +160,14 @@ class ManagedProcess:
             async with asyncio.timeout(timeout_s):
                 line = await stdout.readline()
         except TimeoutError:
-            problem = f"{name} was not ready within {timeout_s:g} s"
+            problem = f"{name} was not ready within {timeout_s:g} s{_overload()}"
             raise ProcessError(self._with_last_log_line(problem)) from None
         except ValueError as exc:
             raise ProcessError(f"{name} wrote an oversized ready line") from exc
         if not line:
             await self._wait_briefly()
             code = self.exit_code
-            problem = f"{name} exited with code {code} before it was ready"
+            problem = f"{name} {_describe_exit(code)} before it was ready"
             raise ProcessError(self._with_last_log_line(problem))
         self.ready = _parse_ready(name, line)
         self._pumps += (asyncio.create_task(_discard(stdout)),)
@@ -318,6 +321,23 @@ def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
     }
     loopback = {"no_proxy": "127.0.0.1,localhost", "NO_PROXY": "127.0.0.1,localhost"}
     return inherited | loopback
+
+
+def _describe_exit(code: int | None) -> str:
+    if code is None:
+        return "closed its output"
+    if code >= 0:
+        return f"exited with code {code}"
+    cause = ", perhaps for lack of memory," if code == -signal.SIGKILL else ""
+    return f"was ended by signal {-code} ({signal.strsignal(-code)}){cause}"
+
+
+def _overload() -> str:
+    """Describe the machine's load if it can explain a slow start."""
+    load, cores = os.getloadavg()[0], len(os.sched_getaffinity(0))
+    if load < OVERLOAD_RATIO * cores:
+        return ""
+    return f"; the machine is overloaded (load average {load:.0f} on {cores} cores)"
 
 
 def _parse_ready(name: str, line: bytes) -> Mapping[str, object]:

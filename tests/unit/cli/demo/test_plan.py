@@ -18,6 +18,7 @@ from zerostate.cli.demo.plan import (
     peer_spec,
     roles,
 )
+from zerostate.errors import PortInUseError
 
 
 def test_three_peers_are_requester_executor_and_member():
@@ -103,6 +104,22 @@ def test_only_port_in_use_is_replaced():
 
     assert chosen.otlp_http != taken
     assert replace(chosen, otlp_http=taken) == preferred
+
+
+def test_required_port_is_used_even_if_another_listener_prefers_it():
+    preferred = free_ports()
+
+    chosen = choose_ports(preferred, {"ui": preferred.otlp_http})
+
+    assert chosen.ui == preferred.otlp_http != chosen.otlp_http
+
+
+def test_required_port_in_use_is_reported_with_its_option():
+    with (
+        taken_port() as taken,
+        pytest.raises(PortInUseError, match=f"--otlp-http: .*:{taken}: .* in use"),
+    ):
+        choose_ports(free_ports(), {"otlp_http": taken})
 
 
 def test_replacement_ports_are_distinct():

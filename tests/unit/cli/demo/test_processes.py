@@ -109,6 +109,24 @@ def test_early_exit_error_includes_last_log_line(make_spec):
         supervised(lambda supervisor: supervisor.start(make_spec("dies")))
 
 
+@pytest.mark.parametrize("load", [0, 10_000])
+def test_start_timeout_names_an_overloaded_machine(load, make_spec, monkeypatch):
+    monkeypatch.setattr(os, "getloadavg", lambda: (load, 0, 0))
+    with pytest.raises(ProcessError) as caught:
+        supervised(lambda owner: owner.start(make_spec("silent"), timeout_s=0.05))
+
+    assert ("overloaded (load average 10000" in str(caught.value)) == bool(load)
+
+
+def test_process_killed_during_its_start_is_reported_with_the_signal(make_spec):
+    async def scenario(supervisor):
+        supervisor.kill_now()
+        await supervisor.start(make_spec("silent"))
+
+    with pytest.raises(ProcessError, match=r"signal 9 .* lack of memory"):
+        supervised(scenario)
+
+
 def test_start_times_out_without_ready_line(make_spec):
     started = []
 
