@@ -14,7 +14,7 @@ import platform
 import stat
 import tempfile
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -35,6 +35,7 @@ from zerostate.execution._wasmtime.settings import engine_config_sha256, engine_
 from zerostate.execution.awake_clock import AwakeClock
 from zerostate.execution.config import ExecutionConfig
 from zerostate.execution.pool import WorkerPool
+from zerostate.execution.starvation import wait_until_starved
 from zerostate.execution.worker_process import failure_of, reply_within
 
 MAC_BYTES: Final = 32
@@ -57,6 +58,11 @@ LARGE_MODULE_BYTES: Final = 256 << 10
 
 _KEY_PURPOSE: Final = b"zerostate-module-cache/1"
 _GROUP_OTHER_BITS: Final = stat.S_IRWXG | stat.S_IRWXO
+_STARVED: Final = (
+    "the executor's CPU is busy, and the compiler has a low priority;"
+    " the setting worker_nice = 0 raises it"
+)
+
 _log: Final = logging.getLogger(__name__)
 
 
@@ -298,6 +304,9 @@ class _Compilation:
     cost: CompileCost = field(default_factory=CompileCost)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     ended: trio.Event = field(default_factory=trio.Event)
+    is_starved: bool = False
+    on_starved: Callable[[], None] | None = None
+    """The callback of the task that currently waits for the result."""
 
 
 @final
@@ -340,12 +349,14 @@ class ModuleStore:
         stack_bytes: int,
         traceparent: str,
         cost: CompileCost,
+        on_starved: Callable[[], None] | None = None,
     ) -> NativeCode:
         """Compile `module`, cache it under `key` and add the time spent to `cost`.
 
         Requests are serialised, and each has its own timeout. A cached failure is
         raised immediately. On cancellation, a compilation that has started continues for
         the module's next task, unless another module needs the compiler first.
+        `on_starved` is called if the compiler's low priority slows it down.
 
         Raises:
             ModuleError: The module is invalid.
@@ -369,7 +380,13 @@ class ModuleStore:
                 trio.lowlevel.spawn_system_task(
                     self._compile_and_cache, running, module, stack_bytes, traceparent
                 )
-            await running.ended.wait()
+            if on_starved and running.is_starved:
+                on_starved()
+            running.on_starved = on_starved
+            try:
+                await running.ended.wait()
+            finally:
+                running.on_starved = None
         cost.cpu_time_ns += running.cost.cpu_time_ns
         cost.busy_ns += running.cost.busy_ns
         if isinstance(running.result, ExecutionError):
@@ -386,9 +403,7 @@ class ModuleStore:
     ) -> None:
         try:
             with running.scope:
-                code = await self._compile(
-                    module, stack_bytes, traceparent, running.cost
-                )
+                code = await self._compile(module, stack_bytes, traceparent, running)
                 async with self._cache_lock:
                     await trio.to_thread.run_sync(self._cache.write, running.key, code)
                 running.result = code
@@ -403,9 +418,9 @@ class ModuleStore:
             running.ended.set()
 
     async def _compile(
-        self, module: bytes, stack_bytes: int, traceparent: str, cost: CompileCost
+        self, module: bytes, stack_bytes: int, traceparent: str, running: _Compilation
     ) -> bytes:
-        timeout_s = self._config.compile_timeout_s
+        timeout_s, cost = self._config.compile_timeout_s, running.cost
         header = {
             "command": "compile",
             "stack_bytes": stack_bytes,
@@ -415,16 +430,19 @@ class ModuleStore:
         async with self._compilers.worker() as compiler:
             before_ns = compiler.cpu_time_ns
             clock = AwakeClock(trio.current_time)
+            watch = None
             if self._config.worker_nice:
                 clock.follow_cpu(compiler.read_cpu_s)
+                watch = partial(self._report_starvation, running, compiler.read_cpu_s)
             try:
                 request = partial(compiler.request, header, module)
-                reply = await reply_within(timeout_s, request, clock)
+                reply = await reply_within(timeout_s, request, clock, meanwhile=watch)
             except trio.TooSlowError as exc:
                 await compiler.kill()
+                cause = f"; {_STARVED}" if running.is_starved else ""
                 raise DeadlineError(
                     f"compilation timed out after {timeout_s:g} s"
-                    " (executor setting compile_timeout_s)"
+                    f" (executor setting compile_timeout_s){cause}"
                 ) from exc
             finally:
                 cost.cpu_time_ns += max(0, compiler.cpu_time_ns - before_ns)
@@ -434,3 +452,14 @@ class ModuleStore:
             if failure := failure_of(reply):
                 raise failure
             return reply.body
+
+    async def _report_starvation(
+        self, running: _Compilation, cpu_s: Callable[[], float]
+    ) -> None:
+        ratio = await wait_until_starved(cpu_s)
+        _log.warning(
+            "compilation gets only %.0f%% of a core: %s", 100 * ratio, _STARVED
+        )
+        running.is_starved = True
+        if running.on_starved is not None:
+            running.on_starved()

@@ -33,6 +33,7 @@ from zerostate.execution.tracing import (
     record_exit,
     record_live_stderr,
     record_near_limit,
+    record_starved,
     record_stderr,
     record_usage,
 )
@@ -184,13 +185,17 @@ class TaskSession:
             origin: CodeOrigin = "held"
             reply = await self._load(b"") if self._lease.is_leased else None
             if reply is None or not reply.is_loaded:
-                origin, code = await self._native_code(module)
+                origin, code = await self._native_code(
+                    module, lambda: record_starved(span)
+                )
                 await self._lease.acquire()
                 reply = await self._load(code)
             record_code(span, origin)
             record_busy_time(span, self._compile_cost.busy_ns + reply.busy_ns)
 
-    async def _native_code(self, module: bytes) -> tuple[CodeOrigin, bytes]:
+    async def _native_code(
+        self, module: bytes, on_starved: Callable[[], None]
+    ) -> tuple[CodeOrigin, bytes]:
         if cached := await self._modules.read_cached(self._key):
             return "kept", cached
         # Do not hold a worker during compilation.
@@ -201,6 +206,7 @@ class TaskSession:
             stack_bytes=self._manifest.limits.stack_bytes,
             traceparent=current_traceparent(),
             cost=self._compile_cost,
+            on_starved=on_starved,
         )
         return "kept" if native.was_cached else "compiled", native.code
 

@@ -170,6 +170,10 @@ def record_code(span: Span, origin: CodeOrigin) -> None:
     span.set_attribute(attr.CODE_ORIGIN, origin)
 
 
+def record_starved(span: Span) -> None:
+    span.set_attribute(attr.WORKER_STARVED, True)
+
+
 def record_busy_time(span: Span, busy_ns: int) -> None:
     """Record the time spent inside worker processes; the rest is queueing and IPC."""
     span.set_attribute(attr.WORKER_BUSY_NS, busy_ns)

@@ -362,8 +362,13 @@ async def reply_within(
     timeout_s: float,
     receive: Callable[[], Awaitable[Reply]],
     clock: AwakeClock | None = None,
+    *,
+    meanwhile: Callable[[], Awaitable[None]] | None = None,
 ) -> Reply:
-    """Call `receive`; raise `trio.TooSlowError` after `timeout_s` by an `AwakeClock`."""
+    """Call `receive`; raise `trio.TooSlowError` after `timeout_s` by an `AwakeClock`.
+
+    `meanwhile` runs concurrently, and is cancelled on return.
+    """
     failure: Exception = trio.TooSlowError()
     async with trio.open_nursery() as nursery:
 
@@ -372,6 +377,8 @@ async def reply_within(
             nursery.cancel_scope.cancel()
 
         nursery.start_soon(expire)
+        if meanwhile is not None:
+            nursery.start_soon(meanwhile)
         try:
             return await receive()
         except WorkerLostError as exc:  # the nursery would wrap it in a group

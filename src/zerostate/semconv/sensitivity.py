@@ -143,6 +143,7 @@ SENSITIVITY: Final[Mapping[str, Sensitivity]] = {
     "wasm.stderr": "private",
     "wasm.trap": "public",
     "worker.busy_time_ns": "guild",
+    "worker.starved": "public",
     "zerostate.background": "public",
     "zerostate.cancelled": "public",
     "zerostate.link.author": "guild",

@@ -1,13 +1,15 @@
 """Workers at low priority, and their time limits."""
 
 import os
+import signal
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from zerostate.errors import DeadlineError
 from zerostate.evidence.receipt import open_receipt
-from zerostate.execution import awake_clock
+from zerostate.execution import awake_clock, starvation
 from zerostate.execution.fork_server import ForkServer
 from zerostate.execution.priority import AUTOGROUP
 
@@ -44,3 +46,27 @@ async def test_time_limit_at_low_priority_grants_the_cpu_time(bench):
     receipt = open_receipt(caught.value.receipt)
     floor_ns = receipt.wall_time_ns * awake_clock.MIN_CPU_RATIO
     assert max(receipt.cpu_time_ns, floor_ns) >= 0.2e9
+
+
+@pytest.mark.parametrize("worker_nice", [0, 1])
+async def test_starved_compilation_at_low_priority_is_reported(
+    worker_nice, bench, compiler_pid, monkeypatch, caplog
+):
+    monkeypatch.setattr(starvation, "WINDOW_S", 0.01)
+    async with bench.open(worker_nice=worker_nice) as runner:
+        await runner.execute(bench.order('(module (func (export "_start")))'))
+        caplog.clear()
+        runner._modules._config = replace(
+            runner._modules._config, compile_timeout_s=0.1
+        )
+        os.kill(compiler_pid(runner), signal.SIGSTOP)
+        with pytest.raises(DeadlineError, match="compilation timed out") as caught:
+            await runner.execute(bench.order(ENDLESS))
+
+    span = [s for s in bench.recorder.spans if s.name == "execution.wasm.compile"][-1]
+    assert (
+        ("worker_nice" in str(caught.value))
+        == ("worker_nice" in caplog.text)
+        == ("worker.starved" in span.attributes)
+        == bool(worker_nice)
+    )

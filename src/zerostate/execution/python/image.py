@@ -30,6 +30,7 @@ from zerostate.execution._wasmtime.snapshot import call, call_pointer, with_snap
 from zerostate.execution.bundle import Bundle, pack, unpack
 from zerostate.execution.frames import MAX_MODULE_BYTES
 from zerostate.execution.python import guest
+from zerostate.execution.python.build_progress import BuildProgress
 from zerostate.execution.python.interpreter import adapt, fingerprint
 from zerostate.execution.python.packages import Requirements
 
@@ -62,6 +63,7 @@ class ImageBuilder:
     def __init__(self, interpreter: bytes, directory: Path) -> None:
         self._interpreter = interpreter
         self._directory = directory
+        self._progress = BuildProgress()
         self._guest_source = Path(guest.__file__).read_text()
         self._version = __version__ + hashlib.sha256(fingerprint()).hexdigest()
 
@@ -102,7 +104,8 @@ class ImageBuilder:
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             with self._directory.with_suffix(".lock").open("w") as lock:
                 # This also excludes other threads, which the engine does not tolerate.
-                fcntl.flock(lock, fcntl.LOCK_EX)
+                with self._progress.step("waiting for another build"):
+                    fcntl.flock(lock, fcntl.LOCK_EX)
                 self._evict()
                 yield
         except OSError as exc:
@@ -110,11 +113,18 @@ class ImageBuilder:
 
     def _adapted(self) -> Path:
         return self._cached(
-            lambda: adapt(self._interpreter), b"adapted", self._version.encode()
+            "adapting the interpreter",
+            lambda: adapt(self._interpreter),
+            b"adapted",
+            self._version.encode(),
         )
 
     def _packages(self, requirements: Requirements) -> Bundle:
-        path = self._cached(requirements.install, requirements.fingerprint())
+        path = self._cached(
+            "installing the dependencies",
+            requirements.install,
+            requirements.fingerprint(),
+        )
         return unpack(path.read_bytes())
 
     def _build(
@@ -126,24 +136,36 @@ class ImageBuilder:
     ) -> tuple[Path, dict[str, Path]]:
         data = dict(self._packages(requirements).files)
         sources = {name: data.pop(name) for name in list(data) if name.endswith(".py")}
-        bytecode = self._step(self._compile_packages, sources)
+        bytecode = self._step(
+            "compiling the dependencies", self._compile_packages, sources
+        )
         files = {**data, guest.BYTECODE: bytecode.read_bytes()}
         paths = {
-            name: self._cached(partial(bytes, contents), b"data", contents)
+            name: self._cached(
+                "storing data files", partial(bytes, contents), b"data", contents
+            )
             for name, contents in data.items()
         }
         least_bytes = self._adapted().stat().st_size + bytecode.stat().st_size
         if least_bytes <= MAX_MODULE_BYTES:
-            profile = self._step(self._profile, {**files, **scripts}, argv, env)
+            profile = self._step(
+                "finding its imports in a trial run",
+                self._profile,
+                {**files, **scripts},
+                argv,
+                env,
+            )
             image = self._step(
-                self._snapshot, {**files, guest.PROFILE: profile.read_bytes()}
+                "importing the dependencies",
+                self._snapshot,
+                {**files, guest.PROFILE: profile.read_bytes()},
             )
             if image.stat().st_size <= MAX_MODULE_BYTES:
                 return image, paths
         # The dependencies do not fit into a module, so they become an input file.
         nothing = {guest.BYTECODE: marshal.dumps({}, 2), guest.PROFILE: b""}
         paths[guest.EXTERNAL_BYTECODE] = bytecode
-        return self._step(self._snapshot, nothing), paths
+        return self._step("starting the interpreter", self._snapshot, nothing), paths
 
     def _compile_packages(self, sources: _Files) -> bytes:
         with self._run(["compile_packages"], sources, {}, STEP_LIMITS) as run:
@@ -172,7 +194,9 @@ class ImageBuilder:
         (tp_call,) = struct.unpack_from("<I", memory, function_type + _TP_CALL_OFFSET)
         calls.append(call_pointer(tp_call, _TP_CALL_TYPE, [function, arguments, 0]))
         optimised = self._cached(
-            lambda: adapt(self._interpreter, optimises=True), self._version.encode()
+            "optimising the interpreter",
+            lambda: adapt(self._interpreter, optimises=True),
+            self._version.encode(),
         )
         image = with_snapshot(optimised.read_bytes(), memory, calls)
         is_too_large = len(image) > MAX_MODULE_BYTES
@@ -214,25 +238,38 @@ class ImageBuilder:
 
         # Hosts with different CPUs may share a home directory.
         engine = engine_version() + engine_config_sha256(STACK_BYTES) + platform.node()
-        code = self._cached(compile_interpreter, (engine + self._version).encode())
+        code = self._cached(
+            "compiling the interpreter",
+            compile_interpreter,
+            (engine + self._version).encode(),
+        )
         return CompiledModule(code.read_bytes(), stack_bytes=STACK_BYTES)
 
     def _step(
-        self, step: Callable[..., bytes], files: _Files, *arguments: object
+        self,
+        activity: str,
+        step: Callable[..., bytes],
+        files: _Files,
+        *arguments: object,
     ) -> Path:
         description = repr(
             (self._version, step.__name__, self._guest_source, arguments)
         )
         return self._cached(
-            partial(step, files, *arguments), pack(description.encode(), files)
+            activity,
+            partial(step, files, *arguments),
+            pack(description.encode(), files),
         )
 
-    def _cached(self, produce: Callable[[], bytes], *key: bytes | memoryview) -> Path:
+    def _cached(
+        self, activity: str, produce: Callable[[], bytes], *key: bytes | memoryview
+    ) -> Path:
         path = self._directory / hashlib.sha256(b"".join(key)).hexdigest()
         if path.exists():
             path.touch()
         else:
-            replace_atomically(path, produce())
+            with self._progress.step(activity):
+                replace_atomically(path, produce())
         return path
 
     def _evict(self) -> None:

@@ -21,9 +21,12 @@ def remote_progress(
     }
     name = phase_span(by_name)
     stderr = None if name is None else by_name[name].attributes.get(attr.STDERR)
+    phase = PHASES[name or spans.TASK_RESULT.name]
+    if name is not None and by_name[name].attributes.get(attr.WORKER_STARVED):
+        phase += " slowly (busy CPU, low priority: see worker_nice)"
     return {
         "executor": executor,
-        "phase": PHASES[name or spans.TASK_RESULT.name],
+        "phase": phase,
         "elapsed_ns": elapsed_ns,
         "stderr": stderr[-LIVE_TAIL_BYTES:] if isinstance(stderr, str) else None,
     }

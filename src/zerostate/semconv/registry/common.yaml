@@ -40,7 +40,7 @@ attributes:
     annotations: {sensitivity: public, constant: REPORTED_OMITTED_SPANS}
   - key: zerostate.reported.unfinished
     type: boolean
-    brief: The span was still open when its requester stopped, and ends at the peer's last report.
+    brief: The span was still open when its requester stopped or lost the peer, and ends at the peer's last report.
     stability: development
     annotations: {sensitivity: public, constant: REPORTED_UNFINISHED}
   - key: guild.id

@@ -133,6 +133,11 @@ attributes:
       since an earlier task.
     stability: development
     annotations: {sensitivity: public, constant: CODE_ORIGIN}
+  - key: worker.starved
+    type: boolean
+    brief: The compiler has a low priority, and got less than 40% of a core for 5 seconds.
+    stability: development
+    annotations: {sensitivity: public, constant: WORKER_STARVED}
   - key: worker.busy_time_ns
     type: int
     brief: Time that the phase spent inside worker processes, in nanoseconds.
@@ -310,6 +315,8 @@ spans:
       - {ref: wasm.module.sha256, requirement_level: required}
       - {ref: wasm.module.size, requirement_level: required}
       - {ref: wasm.engine.version, requirement_level: required}
+      - ref: worker.starved
+        requirement_level: {conditionally_required: The compiler was starved.}
       - ref: wasm.code.origin
         requirement_level: {conditionally_required: The module is ready to run.}
       - ref: worker.busy_time_ns

@@ -63,3 +63,9 @@ def test_list_shows_the_tasks_being_executed():
     *_, row = list_lines({"tasks": [], "executing": executing})
 
     assert row.split() == ["task-1", "compiling", "words", "4", "s", "alice"]
+
+
+def test_phase_reports_a_starved_compiler():
+    spans = [RunningSpan("bob", "execution.wasm.compile", 0, {"worker.starved": True})]
+
+    assert "low priority" in remote_progress("bob", spans, 5)["phase"]
