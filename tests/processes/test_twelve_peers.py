@@ -1,9 +1,7 @@
 """Twelve peers as twelve processes, three guilds at a time (`make test-slow`)."""
 
-import math
 import sys
 import time
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 import pytest
@@ -19,7 +17,7 @@ from processes.accounting import (
 )
 from processes.network_of_processes import ProcessNetwork, TaskResult, network_of
 from processes.peer_process import PeerPlan
-from processes.stored_traces import StoredTrace, StoredTraces, links_of
+from processes.stored_traces import links_of
 
 pytestmark = [
     pytest.mark.e2e,
@@ -86,7 +84,7 @@ def test_twelve_peers_run_two_hundred_tasks_with_complete_traces(tmp_path):
     assert_gossip_arrived(stored, stats)
 
 
-def test_stranger_spans_form_separate_traces_linked_both_ways(tmp_path):
+def test_strangers_join_in_the_trace_of_the_task(tmp_path):
     with network_of(PLANS, tmp_path, all_known=False) as network:
         results = run_tasks(network)
         stored = network.stored_traces()
@@ -94,82 +92,26 @@ def test_stranger_spans_form_separate_traces_linked_both_ways(tmp_path):
 
         assert_all_succeeded(results)
         stored.assert_complete()
-        paid = paid_by_requester(stored, results)
-        linked_joins = 0
+        linked_count = 0
         for result in results:
-            trace = stored[result.trace_id]
-            linked = [
-                other
-                for other in stored.linked_to(result.trace_id)
-                if other.named("guild.join")
-            ]
-            apart = {service for other in linked for service in joined(other)}
-            together = {span.service for span in trace.named("guild.join")}
-            # A peer is not a stranger if it has a channel with the requester, or has
-            # not yet learned that its previous guild was dissolved.
-            for service in together - paid[requester_of(trace)]:
-                started_us = min(
-                    s.start_us for s in trace.spans if s.service == service
-                )
-                assert any(
-                    started_us <= member_until_us(stored, other).get(service, 0)
-                    for other in results
-                    if other.requester == result.requester and other is not result
-                ), trace.format_tree()
+            trace, linked = stored[result.trace_id], stored.linked_to(result.trace_id)
             for guild_id in guilds_of(trace):
-                strangers = members_of(guild_id, *linked)
-                others = members_of(guild_id, trace)
-                assert not strangers & others, trace.format_tree()
-            assert len(strangers | others) == MEMBERS, trace.format_tree()
-            ids = {other.trace_id for other in linked}
+                assert not members_of(guild_id, *linked), trace.format_tree()
+                members = members_of(guild_id, trace)
+            assert len(members) == MEMBERS, trace.format_tree()
+            # The creator links the request of a stranger, which is no member yet.
+            ids = {o.trace_id for o in linked if o.named("p2p.message.guild_join")}
             assert ids <= links_of(network.stack, result.trace_id, "in")
             for trace_id in ids:
                 assert result.trace_id in links_of(network.stack, trace_id, "out")
-            linked_joins += len(apart)
+            linked_count += len(ids)
     # Three of the nine candidates are witnesses, who are never paid.
-    assert linked_joins >= TASKS
+    assert linked_count >= TASKS
     for name in EXECUTION:
         assert stored.names()[name] == TASKS
     assert_requests_arrived(stored)
     assert_gossip_arrived(stored, stats)
     assert_no_peer_lost(stats)
-
-
-def requester_of(trace: StoredTrace) -> str:
-    """Return the name of the peer that requested the task in `trace`."""
-    (run,) = trace.named("task.run")
-    return run.service
-
-
-def joined(trace: StoredTrace) -> set[str]:
-    """Return the names of the peers that joined a guild in `trace`."""
-    return {span.service for span in trace.named("guild.join") if not span.is_error}
-
-
-def member_until_us(stored: StoredTraces, result: TaskResult) -> dict[str, float]:
-    """Return the time until which each member considered a task's guild open."""
-    trace, linked = stored[result.trace_id], stored.linked_to(result.trace_id)
-    dissolved_us = {
-        span.service: span.end_us
-        for other in linked
-        for span in other.named("p2p.message.guild_dissolve")
-    }
-    members = joined(trace).union(*map(joined, linked))
-    return {name: dissolved_us.get(name, math.inf) for name in members}
-
-
-def paid_by_requester(
-    stored: StoredTraces, results: Sequence[TaskResult]
-) -> dict[str, set[str]]:
-    """Return the names of each requester's payees."""
-    paid = defaultdict(set)
-    for result in results:
-        trace = stored[result.trace_id]
-        executors = {span.service for span in trace.named("execution.task")}
-        for other in stored.linked_to(result.trace_id):
-            executors |= {span.service for span in other.named("execution.task")}
-        paid[requester_of(trace)] |= executors
-    return paid
 
 
 def run_tasks(network: ProcessNetwork) -> list[TaskResult]:

@@ -83,6 +83,7 @@ class Joiner:
             "guild_announce",
             context.counted(self._on_announce),
             continues=self._would_join,
+            joins=True,
         )
 
     def _would_join(self, message: Message) -> bool:

@@ -332,6 +332,7 @@ class PeerNode:
         handler: GossipHandler,
         *,
         continues: Continues = lambda _message: True,
+        joins: bool = False,
     ) -> None:
         """Register `handler` for gossip of a type, replacing any previous handler.
 
@@ -345,11 +346,13 @@ class PeerNode:
             continues: Decides whether a trusted author's trace is continued. Otherwise
                 the spans form a new, linked trace. Called before the handler; must be
                 fast.
+            joins: Whether the handler joins the author's guild if `continues` holds.
+                The trace of an unknown author is then continued too.
 
         Raises:
             UnknownMessageTypeError: `message_type` is not registered.
         """
-        self._gossip.on_gossip(message_type, handler, continues)
+        self._gossip.on_gossip(message_type, handler, continues, joins=joins)
 
     async def subscribe(self, topic: str) -> None:
         """Subscribe to `topic`: process its messages and forward them.

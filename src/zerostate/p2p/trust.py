@@ -237,6 +237,7 @@ class Trust:
         *,
         forwarder: PeerId | None = None,
         may_continue: bool = True,
+        is_joining: bool = False,
     ) -> Admission:
         """Apply the trust policy and rate limits to an authenticated message's trace context."""
         return self._gate.admit(
@@ -245,6 +246,7 @@ class Trust:
             relation=self.relation(message.author),
             forwarder=forwarder,
             may_continue=may_continue,
+            is_joining=is_joining,
         )
 
     def outgoing(self, carrier: TraceCarrier, to: PeerId | None) -> TraceCarrier:

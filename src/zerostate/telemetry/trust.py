@@ -262,6 +262,7 @@ class TrustGate:
         relation: Relation,
         forwarder: str | None = None,
         may_continue: bool = True,
+        is_joining: bool = False,
     ) -> Admission:
         """Decide how to treat the trace context of one message.
 
@@ -271,11 +272,17 @@ class TrustGate:
             forwarder: Peer that relayed the message, if any. It is rate-limited too.
             may_continue: If False, even a trusted author's trace is only linked. Use
                 this for messages that do not concern this node.
+            is_joining: Whether this node responds by joining the author's guild. An
+                unknown author's trace is then continued like a member's, but within
+                the limits of strangers and without its baggage.
         """
         wanted = self.policy.treatment(relation)
         is_untrusted = relation in _UNTRUSTED
         with self._lock:
             granted = self._decide(wanted, relation, author, forwarder, may_continue)
+            is_linked = relation is Relation.STRANGER and granted is Treatment.RESTART
+            if is_joining and is_linked and self.policy.member is Treatment.CONTINUE:
+                granted = Treatment.CONTINUE
             self._counts[relation, granted] += 1
             keeps_randomness = granted is Treatment.RESTART and (
                 not is_untrusted or self._randomness.take(self._clock.monotonic_ns())

@@ -77,7 +77,7 @@ class GuildWorld:
         known = frozenset(id_of(each) for each in self.offers)
         async with (
             open_peer_node(
-                P2PConfig(known=known, **self.p2p),
+                P2PConfig(**{"known": known, **self.p2p}),
                 identity,
                 tracer=P2PTracer(provider),
                 clock=self.clock,

@@ -59,6 +59,21 @@ async def test_formation_is_one_trace_with_key_exchange_per_member(autojump_cloc
         )
 
 
+async def test_only_the_stranger_that_joins_continues_the_creators_trace(
+    autojump_clock,
+):
+    offers = {"a": {}, "b": OFFERS["b"], "c": {}}
+    async with open_guild_world(offers, p2p={"known": frozenset()}) as world:
+        await world.guilds["a"].create(wanted=WANTED, members=1)
+        await trio.sleep(1)
+
+        trace_id = world.recorder.named("guild.create").context.trace_id
+        names = [s.name for s in world.recorder.spans if s.context.trace_id == trace_id]
+        assert names.count("guild.join") == 1
+        announcements = names.count("p2p.gossip.publish")
+        assert names.count("p2p.gossip.deliver") <= announcements
+
+
 async def test_key_update_to_existing_members_stays_in_formation_trace(autojump_clock):
     async with open_guild_world() as world:
         await world.form()

@@ -95,6 +95,28 @@ def test_may_continue_false_links_trusted_peer(relation):
     assert admit(trust, Relation.BANNED, may_continue=False).links == ()
 
 
+def test_stranger_whose_guild_is_joined_is_continued_within_its_limit():
+    trust, _ = gate(peer_burst=1)
+    first, second = (admit(trust, Relation.STRANGER, is_joining=True) for _ in range(2))
+
+    assert (first.treatment, second.treatment) == (Treatment.CONTINUE, Treatment.IGNORE)
+    assert not baggage.get_all(first.context)
+
+
+@pytest.mark.parametrize(
+    ("relation", "policy"),
+    [
+        (Relation.STRANGER, {"stranger": "ignore"}),
+        (Relation.STRANGER, {"member": "restart"}),
+        (Relation.BANNED, {"banned": "restart"}),
+    ],
+)
+def test_joining_does_not_override_a_stricter_policy(relation, policy):
+    trust, _ = gate(**policy)
+
+    assert admit(trust, relation, is_joining=True).context == {}
+
+
 def test_carrier_without_span_yields_no_link():
     trust, _ = gate()
 

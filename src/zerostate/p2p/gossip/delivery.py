@@ -148,6 +148,7 @@ class SequenceGaps:
 class _Subscriber:
     handler: GossipHandler
     continues: Continues
+    joins: bool
 
 
 @final
@@ -164,10 +165,15 @@ class Gossip:
         )
 
     def on_gossip(
-        self, message_type: str, handler: GossipHandler, continues: Continues
+        self,
+        message_type: str,
+        handler: GossipHandler,
+        continues: Continues,
+        *,
+        joins: bool = False,
     ) -> None:
         self._subscribers[require_registered(message_type)] = _Subscriber(
-            handler, continues
+            handler, continues, joins
         )
 
     def stats(self) -> Mapping[str, int]:
@@ -286,14 +292,19 @@ class Gossip:
     async def _deliver(self, message: Message, forwarder: PeerId | None) -> None:
         """Dispatch a message to its handler. `forwarder` is None for direct delivery."""
         may_continue = self._continues_trace(message)
+        is_joining = may_continue and self._subscribers[message.type].joins
         tracer = self._context.tracer
         if forwarder is None:
-            admission = self._context.trust.admit(message, may_continue=may_continue)
+            admission = self._context.trust.admit(
+                message, may_continue=may_continue, is_joining=is_joining
+            )
             with tracer.trace_handling(message, admission=admission):
                 await self._handle(message)
             return
         with (
-            self._arrival_span(message, forwarder, may_continue=may_continue),
+            self._arrival_span(
+                message, forwarder, may_continue=may_continue, is_joining=is_joining
+            ),
             tracer.trace_message(
                 message.type, body_size=len(message.body), message_id=message.id
             ),
@@ -308,20 +319,30 @@ class Gossip:
         await subscriber.handler(message)
 
     def _arrival_span(
-        self, message: Message, forwarder: PeerId, *, may_continue: bool
+        self,
+        message: Message,
+        forwarder: PeerId,
+        *,
+        may_continue: bool,
+        is_joining: bool = False,
     ) -> AbstractContextManager[object]:
         return self._context.tracer.trace_gossip_deliver(
             message,
             forwarder=forwarder,
             admission=self._context.trust.admit(
-                message, forwarder=forwarder, may_continue=may_continue
+                message,
+                forwarder=forwarder,
+                may_continue=may_continue,
+                is_joining=is_joining,
             ),
             latency_ns=self._codec.now_unix_ns() - message.sent_unix_ns,
         )
 
     def _continues_trace(self, message: Message) -> bool:
-        """Return whether a trusted author's trace is continued."""
-        if not self._context.trust.is_trusted(message.author):
-            return False
+        """Return whether the handler continues the trace, if the trust policy allows it."""
         subscriber = self._subscribers.get(message.type)
-        return subscriber is not None and subscriber.continues(message)
+        return (
+            subscriber is not None
+            and (subscriber.joins or self._context.trust.is_trusted(message.author))
+            and subscriber.continues(message)
+        )
