@@ -30,7 +30,8 @@ def failure_behind(
     """
     rows, checks = _failed_calls(timeline, party, own)
     code = _lasting_code(timeline, checks[::-1])
-    return network_faults.failure_of(timeline, checks if len(checks) else rows, code)
+    failure = network_faults.failure_of(timeline, checks if len(checks) else rows, code)
+    return failure and failure._replace(are_checks=bool(len(checks)))
 
 
 def _failed_calls(

@@ -70,6 +70,7 @@ class PeerFailure(NamedTuple):
     message: str
     hits: int
     size: int
+    are_checks: bool = False
 
 
 def is_of_network(timeline: Timeline, symptom: Symptom) -> bool:

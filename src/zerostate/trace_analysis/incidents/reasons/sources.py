@@ -119,7 +119,12 @@ def _recorded_fault(case: Case) -> Reasons:
     yield Reason(
         "peer",
         fact("peer", message=failure.message),
-        fact("of_failures", hits=failure.hits, size=failure.size),
+        fact(
+            "of_failed_attempts",
+            hits=failure.hits,
+            size=failure.size,
+            are_checks=failure.are_checks,
+        ),
         EvidenceQuery("traces", f"{{ span.{key} = {literal(failure.code)} }}"),
         is_stated=True,
     )

@@ -192,6 +192,7 @@ _PROOFS: Final = {
     + "{is_handled:?affected}{is_handled:^{is_rejected:?rejected}{is_rejected:^failed}} {noun}",
     "second_exception": "{proof}; {hits:,} others have {error:short}",
     "of_failures": "{hits:,} of {size:,} failures",
+    "of_failed_attempts": "{hits:,} of {size:,} failed {are_checks:?checks of the peer}{are_checks:^attempts}",
     "of_records": "{hits:,} of the first {size:,} records",
     "of_unanswered": "{hits:,} of {size:,} "
     + _SAMPLED

@@ -80,7 +80,7 @@ def test_failed_checks_name_the_executor_and_the_reason(failure, state):
 
     assert brief(incident) == ("bob", "recovered", 200, 258, 0, 0)
     assert incident["summary"] == f"bob was {state} for 58 s: {failure[1]}."
-    assert incident["reasons"][0]["evidence"] == "30 of 30 failures"
+    assert incident["reasons"][0]["evidence"] == "30 of 30 failed checks of the peer"
 
 
 @pytest.mark.parametrize("change_s", [212, 248])

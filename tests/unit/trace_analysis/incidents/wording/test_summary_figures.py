@@ -28,10 +28,11 @@ _EXEMPT = {
         "by_idle_consumer",
     ),
     "A summary quotes the error of a peer, and omits the reason with this proof.": (
-        "of_failures",
+        "of_failed_attempts",
     ),
     "Only incidents that an earlier version has stored have them.": (
         "calls_from",
+        "of_failures",
         "affected",
         "failed",
         "never_ended",
