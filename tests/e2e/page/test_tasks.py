@@ -7,7 +7,7 @@ from pathlib import Path
 import httpx
 import pytest
 import trio
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 
 from kit.page.access import accessible
 from kit.page.spans import LONG_NAME, MARKUP_NAME, RIGHT_TO_LEFT, send
@@ -100,6 +100,24 @@ def test_paid_task_fields_are_confirmed(page: Page, ui: str, paid: str) -> None:
         page.get_by_role("link", name="Payment", exact=True).click()
     assert path.value.ok
     expect(page).to_have_url(re.compile(f"/trace/{paid}[?]span="))
+
+
+def test_phases_and_the_rest_add_up_to_the_price(
+    page: Page, ui: str, paid: str
+) -> None:
+    def add_phases(route: Route) -> None:
+        phase = {"count": 1, "durationNano": 1000, "fuel": "1"}
+        phases = [
+            phase | {"name": name, "depth": depth, "price": price}
+            for name, depth, price in (("a", 0, "20"), ("b", 1, "9"), ("c", 0, "2"))
+        ]
+        route.fulfill(json=route.fetch().json() | {"programPhases": phases})
+
+    page.route(re.compile(f"/api/zs/tasks/{paid}"), add_phases)
+    page.goto(f"{ui}/task/{paid}")
+    expect(page.get_by_test_id("phases")).to_contain_text(
+        "The price of 1,026 is 22 for these phases, plus 1,004 for the base price"
+    )
 
 
 @pytest.mark.slow

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from zerostate.semconv.spans import PAYMENT_FLOW
 from zerostate.stack.error_groups.schemas import Impact
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store import StoredSpan
@@ -110,6 +111,8 @@ def _endpoint(span: SpanOutline) -> tuple[str, str]:
 
 def _is_detached(span: SpanOutline, parent: SpanOutline) -> bool:
     """Return whether a span is work that its parent left behind."""
+    if span.name == PAYMENT_FLOW.name:
+        return False  # a retry of the task's own payment, which the node repeats
     if span.kind == SpanKind.CONSUMER:
         return True
     if span.service != parent.service:

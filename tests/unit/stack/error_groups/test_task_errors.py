@@ -137,3 +137,19 @@ def test_cancelled_task_does_not_hide_a_failure_in_its_job(with_stack):
         assert [g["title"] for g in groups] == ["TypeError in sum"]
 
     with_stack(scenario)
+
+
+def test_failed_retry_of_a_payment_does_not_fail_a_completed_job(with_stack):
+    failed = {"error": True, "events": exception("PeerUnreachableError")}
+    job = of_service(
+        "alice",
+        span(1, 1, "job.run", duration_ms=900),
+        span(1, 2, "task.run", parent=1, duration_ms=100),
+        span(1, 3, "payment.flow", parent=2, start_ms=500, **failed),
+    )
+
+    async def scenario(stack):
+        (group,) = await groups_of(stack, job)
+        assert group["impact"] == "handled"
+
+    with_stack(scenario)

@@ -135,9 +135,24 @@ def _state(
         return "paid"  # also if the first attempt to pay failed the root span
     if root.attributes.get(attr.CANCELLED) is True:
         return "cancelled"
-    if root.status == "ERROR":
+    if root.status == "ERROR" and not _is_unpaid_output(trace, root):
         return "failed"
     return "paid" if verdict.payment else "done"
+
+
+def _is_unpaid_output(trace: Trace, root: TraceSpan) -> bool:
+    """Return whether a task failed only to pay, so that its job counts it as completed."""
+    results = result_spans(trace)
+    has_result = bool(results) and results[-1].status != "ERROR"
+    is_owed = attr.JOB_ID in root.attributes and attr.TASK_PRICE in root.attributes
+    return (
+        has_result
+        and is_owed
+        and any(
+            span.name == spans.PAYMENT_FLOW.name and span.status == "ERROR"
+            for span in trace.spans
+        )
+    )
 
 
 def _error(

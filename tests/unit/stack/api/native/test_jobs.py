@@ -126,6 +126,16 @@ def test_task_whose_payment_failed_counts_as_completed(stack):
     assert (job["completed"], job["tasks"][0]["state"]) == (1, "unpaid")
 
 
+@pytest.mark.parametrize(("has_result", "state"), [(True, "done"), (False, "failed")])
+def test_task_of_a_job_does_not_fail_with_its_payment(stack, has_result, state):
+    run, result = task(10, "a", "bob")
+    payment = span(1, 300, "payment.flow", parent=10, error=True)
+    result = result if has_result else replace(result, status=payment.status)
+    stack.export(of_peer("alice", replace(run, status=payment.status), result, payment))
+
+    assert stack.task(task="task-10").json()["state"] == state
+
+
 @pytest.mark.parametrize("name", ["flow", "transaction", "verify"])
 def test_unpaid_task_is_completed_by_a_later_payment(stack, name):
     run, result = task(10, "a", "bob")

@@ -90,13 +90,29 @@ function sections(task) {
     stagesCard(task),
     !isContradicted && !isPending && verdictCard(task),
     outputCard(task),
-    phasesCard(task.programPhases),
+    phasesCard(task.programPhases, priceNote(task)),
     sideBySide(usageCard(task), guildCard(task)),
     sideBySide(receiptCard(task), paymentCard(task)),
     messagesCard(task),
   ];
   // A refresh replaces the sections by position.
   return parts.map((part) => part || h("div", { hidden: true }));
+}
+
+/**
+ * Return how the phases add up to the price, unless the executor's figures exceed it.
+ *
+ * @param {Task} task
+ */
+function priceNote({ price, programPhases }) {
+  if (!price) return undefined;
+  const inside = programPhases
+    .filter(({ depth }) => !depth)
+    .reduce((sum, phase) => sum + BigInt(phase.price), 0n);
+  const outside = BigInt(price) - inside;
+  if (outside < 0n) return undefined;
+  const [total, phases, rest] = [price, inside, outside].map((each) => groupDigits(String(each)));
+  return `The price of ${total} is ${phases} for these phases, plus ${rest} for the base price and the fuel outside them.`;
 }
 
 /** @param {...(HTMLElement | null)} cards */
