@@ -109,10 +109,11 @@ def running_backend(storage, directory):
             )
 
 
-def run_task(backend, directory, ahead_s):
-    """Run a task and stop the peers, so that they have exported everything."""
+@contextmanager
+def running_peers(backend, directory, ahead_s=0, **settings):
+    """Yield the peers' processes and readiness lines. They export everything on exit."""
     with ExitStack() as stack:
-        processes, bootstrap = [], []
+        peers, bootstrap = {}, []
         for name, capabilities in CAPABILITIES.items():
             config = {
                 "service_name": name,
@@ -121,6 +122,7 @@ def run_task(backend, directory, ahead_s):
                 "bootstrap": bootstrap,
                 "ops_listen": "127.0.0.1:0",
                 "otlp_endpoint": backend.otlp,
+                **settings,
             }
             (directory / f"{name}.json").write_text(json.dumps(config))
             command = sys.executable, "-c", PEER, str(ahead_s * (name == "executor"))
@@ -130,16 +132,76 @@ def run_task(backend, directory, ahead_s):
             ready = ready_line(process)
             poll_until_status(ready["ops"], "/readyz", 200)
             bootstrap = bootstrap or ready["addresses"]
-            processes.append(process)
-        code, output, errors = zerostate(
-            *("task", "submit", TASKS / "word_count.wasm", "--members", "2"),
-            *("--node", "requester", "--json"),
-            cwd=directory,
-        )
-        assert code == 0, errors
-        for process in processes:
-            assert end(process)[0] == 0
+            peers[name] = SimpleNamespace(process=process, ops=ready["ops"])
+        yield peers
+        for peer in peers.values():
+            if peer.process.poll() is None:
+                assert end(peer.process)[0] == 0
+
+
+def submit(directory, module="word_count.wasm", *options):
+    """Submit a task and return its trace id."""
+    code, output, errors = zerostate(
+        *("task", "submit", TASKS / module, "--members", "2", *options),
+        *("--node", "requester", "--json"),
+        cwd=directory,
+    )
+    assert code == 0, errors
     return json.loads(output)["trace_id"]
+
+
+def stored_spans(backend, trace_id):
+    traces = http_get(backend.ui, f"/api/traces/{trace_id}")[1].json()["data"]
+    return traces[0]["spans"] if traces else []
+
+
+def names_in(backend, trace_id):
+    return [span["operationName"] for span in stored_spans(backend, trace_id)]
+
+
+def complete_trace(backend, trace_id):
+    """Return a trace, having checked that it has one root, no copy and no warning."""
+
+    def has_all_spans():
+        # The Collector may count the last request of a peer after that peer has exited.
+        counts = (
+            backend.jaeger.counts().of("exporter_sent_spans"),
+            span_counts(backend),
+            backend.collector.counts().of("receiver_accepted_spans"),
+        )
+        return len(set(counts)) == 1
+
+    wait_until(has_all_spans, "Jaeger and the span metrics have all spans")
+    (trace,) = http_get(backend.ui, f"/api/traces/{trace_id}")[1].json()["data"]
+    status, adjusted = http_get(backend.ui, f"/api/v3/traces/{trace_id}")
+    assert span_counts(backend, 'span_name="execution.task"') == 1
+
+    spans = trace["spans"]
+    span_ids = {span["spanID"] for span in spans}
+    assert len(span_ids) == len(spans)
+    roots = [
+        span["operationName"]
+        for span in spans
+        if not any(
+            each["refType"] == "CHILD_OF" and each["spanID"] in span_ids
+            for each in span["references"]
+        )
+    ]
+    assert roots == ["task.run"]
+    # Jaeger merges identical copies, but the Collector counts them.
+    joins = [span for span in spans if span["operationName"] == "guild.join"]
+    assert len(joins) == span_counts(backend, 'span_name="guild.join"') == 2
+    # In Jaeger 2.12, only this API knows `host.name`; the other one takes every
+    # asynchronous child for clock skew.
+    assert status == 200
+    assert "@jaeger@warnings" not in adjusted.text
+    for warning in (
+        text for each in (trace, *spans) for text in each["warnings"] or ()
+    ):
+        assert re.fullmatch(
+            r"clock skew adjustment disabled; .* -?[\d.]+[mµn]s", warning
+        )
+    return trace
 
 
 def span_counts(backend, label=""):
@@ -155,29 +217,11 @@ def span_counts(backend, label=""):
 @pytest.mark.parametrize("storage", ["memory", "badger"])
 def test_jaeger_shows_each_span_of_a_task_once(storage, ahead_s, tmp_path):
     with running_backend(storage, tmp_path) as backend:
-        trace_id = run_task(backend, tmp_path, ahead_s)
-        received = backend.collector.counts().of("receiver_accepted_spans")
-        wait_until(
-            lambda: backend.jaeger.counts().of("exporter_sent_spans") == received,
-            "Jaeger has all spans",
-        )
-        wait_until(lambda: span_counts(backend) == received, "all spans are counted")
-        (trace,) = http_get(backend.ui, f"/api/traces/{trace_id}")[1].json()["data"]
-        status, adjusted = http_get(backend.ui, f"/api/v3/traces/{trace_id}")
-        assert span_counts(backend, 'span_name="execution.task"') == 1
+        with running_peers(backend, tmp_path, ahead_s):
+            trace_id = submit(tmp_path)
+        trace = complete_trace(backend, trace_id)
 
     spans = trace["spans"]
-    assert len({span["spanID"] for span in spans}) == len(spans)
-    # In Jaeger 2.12, only this API knows `host.name`; the other one takes every
-    # asynchronous child for clock skew.
-    assert status == 200
-    assert "@jaeger@warnings" not in adjusted.text
-    for warning in (
-        text for each in (trace, *spans) for text in each["warnings"] or ()
-    ):
-        assert re.fullmatch(
-            r"clock skew adjustment disabled; .* -?[\d.]+[mµn]s", warning
-        )
     assert {each["serviceName"] for each in trace["processes"].values()} == set(
         CAPABILITIES
     )
@@ -196,3 +240,58 @@ def test_jaeger_shows_each_span_of_a_task_once(storage, ahead_s, tmp_path):
         tag["value"] for tag in tags if tag["key"].endswith("clock_offset_ns")
     )
     assert round(sum(offsets_ns) / 1e9) == ahead_s
+
+
+def test_jaeger_shows_one_tree_if_the_executor_is_killed(tmp_path):
+    with running_backend("memory", tmp_path) as backend:
+        with running_peers(backend, tmp_path, worker_nice=0) as peers:
+            limits = "--fuel", "50G", "--time", "120s", "--queue", "2"
+            trace_id = submit(tmp_path, "loop.wasm", *limits, "--detach")
+            wait_until(
+                lambda: "execution.wasm.instantiate" in names_in(backend, trace_id),
+                "the task is running",
+            )
+            peers["executor"].process.kill()
+            wait_until(
+                lambda: (
+                    {"task.run", "execution.task"} <= {*names_in(backend, trace_id)}
+                ),
+                "the requester has completed the execution",
+            )
+        trace = complete_trace(backend, trace_id)
+
+    marked = {
+        span["operationName"]
+        for span in trace["spans"]
+        for tag in trace["processes"][span["processID"]]["tags"]
+        if tag["key"] == "zerostate.reported.unfinished"
+    }
+    assert marked >= {"execution.task", "execution.wasm.execute"}
+    assert marked.isdisjoint({"task.run", "guild.join", "execution.wasm.instantiate"})
+
+
+@pytest.mark.parametrize("starts_after_the_task", [False, True])
+def test_jaeger_shows_each_span_once_if_the_collector_starts_late(
+    starts_after_the_task, tmp_path
+):
+    with running_backend("memory", tmp_path) as backend:
+        backend.collector.kill()
+        with running_peers(backend, tmp_path, export_delay_s=0.2) as peers:
+            for peer in peers.values():
+                wait_until(lambda peer=peer: has_failed_export(peer), "an export fails")
+            if not starts_after_the_task:
+                backend.collector.start()
+            trace_id = submit(tmp_path)
+            if starts_after_the_task:
+                backend.collector.start()
+            wait_until(
+                lambda: (
+                    {"task.run", "execution.task"} <= {*names_in(backend, trace_id)}
+                ),
+                "the peers export again",
+            )
+        complete_trace(backend, trace_id)
+
+
+def has_failed_export(peer):
+    return 'error_type="' in http_get(peer.ops, "/metrics")[1].text

@@ -159,6 +159,13 @@ def export_encoder(provider: RecorderProvider) -> SpanEncoder:
     return SpanEncoder(provider.resource_attributes, sanitise=sanitiser)
 
 
+def exported_host_name(provider: RecorderProvider) -> str:
+    """Return ``host.name`` as `provider` exports it, or an empty string."""
+    redactor = provider.get_tracer(__name__).core.redactor
+    name = redactor.attributes(provider.resource_attributes).get("host.name")
+    return name if isinstance(name, str) else ""
+
+
 def forward_spans(provider: RecorderProvider, spans: Iterable[ForwardedSpan]) -> None:
     """Queue `spans` for export. They are batched and counted like the provider's own."""
     core = provider.get_tracer(__name__).core
@@ -170,7 +177,7 @@ def forward_spans(provider: RecorderProvider, spans: Iterable[ForwardedSpan]) ->
 
 
 def divert(span: RecordedSpan, on_end: Callable[[RecordedSpan], None]) -> None:
-    """Pass an open span to `on_end` when it ends, which must lead to `export_diverted`."""
+    """Pass an open span to `on_end` when it ends, which must export or discard it."""
     origin = Origin(span.origin.core, span.origin.scope)
     origin.put = on_end
     span.origin = origin
@@ -181,6 +188,11 @@ def export_diverted(span: RecordedSpan, exported: RecordedSpan | ForwardedSpan) 
     put = span.origin.core.put
     if put is not None:
         put(exported)
+
+
+def discard_diverted(span: RecordedSpan) -> None:
+    """Count a diverted span as discarded, because another process has exported it."""
+    span.origin.core.count_discarded()
 
 
 def forward_log(

@@ -9,6 +9,7 @@ from typing import Final, Literal, final
 from zerostate.ids import PeerId
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
+from zerostate.node.spans.holds import Holds
 from zerostate.node.spans.own_export import OwnExport
 from zerostate.node.spans.validation import TRANSFER_PREFIX
 from zerostate.p2p.limits import BoundedDict
@@ -73,6 +74,8 @@ class Capture:
     is_requested: bool = False
     """Whether the next report is due even if no span has ended."""
 
+    has_reported_open: bool = False
+
     stranded: set[int] = field(default_factory=set)
     """Ids of the spans that were open when the requester stopped, and of their descendants."""
 
@@ -95,6 +98,7 @@ class Captures:
         self._encoder = encoder
         self._counts = counts
         self.is_closed = False
+        self.holds: Final = Holds()
         self.export_for: Callable[[PeerId], OwnExport | None] = lambda _: None
         self._active: dict[tuple[PeerId, str], Capture] = {}
         self._idle: BoundedDict[tuple[PeerId, str], Capture] = BoundedDict(MAX_CAPTURES)
@@ -149,14 +153,22 @@ class Captures:
             and to in (None, tracked[0].requester)
         )
 
+    def promise(self, span: RecordedSpan) -> None:
+        """Record that a shared span's id is sent to its requester in a message."""
+        self.holds.promise(self._tracked[span.span_id][0].requester, span.span_id)
+
     def _add(self, capture: Capture, span: RecordedSpan, parent_id: int) -> None:
-        if capture.export is not None:
-            capture.export.add(span)
         is_phase = span.name.startswith(_PHASE_PREFIXES)
         is_wanted = is_phase or self._sharing == "all"
         is_full = len(self._tracked) >= MAX_CAPTURED_SPANS
         has_capacity = capture.has_capacity(1.0 if is_phase else _DETAIL_RATIO)
-        if is_wanted and has_capacity and not is_full:
+        is_returned = is_wanted and has_capacity and not is_full
+        if (export := capture.export) is not None:
+            is_stopping = self.is_closed or capture.stranded
+            is_held = is_returned and export.may_be_shared and not is_stopping
+            hold = self.holds.add(capture.requester, span.span_id) if is_held else None
+            export.add(span, hold)
+        if is_returned:
             capture.span_count += 1
             capture.shared.append((span, parent_id))
             self._tracked[span.span_id] = (capture, span.span_id)
@@ -212,6 +224,9 @@ class Captures:
         capture.is_requested = False
         if is_running:
             capture.heartbeat_ns = now_ns
+        capture.has_reported_open = bool(capture.shared)
+        for span, _ in capture.shared:
+            self.holds.promise(capture.requester, span.span_id)
         encoded = self._encoder.encode(finished, now_ns)
         # Open spans are always included: they connect finished ones to the requester's.
         running = self._encoder.encode(capture.shared, now_ns)
@@ -229,6 +244,7 @@ class Captures:
             finished=encoded,
             running=running,
             is_exported=capture.export is not None and capture.export.is_shared,
+            asks_first=True,
         )
         return report, len(finished)
 
@@ -244,6 +260,10 @@ class Captures:
             # A span may be discarded when it ends, like those of a lost join race.
             if span.bits & SAMPLED:
                 finished.append((span, parent_id))
+            else:
+                self.holds.release(capture.requester, (span.span_id,))
+                # Otherwise the requester would eventually complete it.
+                capture.is_requested |= capture.has_reported_open
             if span.name == spans.EXECUTION_RECEIPT.name:
                 sha256 = span.raw_attributes.get(attr.RECEIPT_SHA256, "")
                 capture.receipt_sha256 = bytes.fromhex(str(sha256))

@@ -16,15 +16,22 @@ from zerostate.ids import PeerId
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
 from zerostate.node.spans.clocks import clock_offset_ns
+from zerostate.node.spans.lost_spans import MAX_PEERS, LostSpans, unfinished
 from zerostate.node.spans.program_logs import export_program_logs
 from zerostate.node.spans.tasks import CollectedTask, CollectedTasks, Reporter
 from zerostate.node.spans.validation import ReturnedSpan, accept
 from zerostate.p2p import Message, PeerNode
+from zerostate.p2p.limits import BoundedDict
 from zerostate.p2p.types import TASK_SPANS
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.running_spans.running import forward_heartbeat
-from zerostate.telemetry.sharing import ForwardedSpan, encode_forwarded, forward_spans
+from zerostate.telemetry.sharing import (
+    ForwardedSpan,
+    encode_forwarded,
+    exported_host_name,
+    forward_spans,
+)
 from zerostate.trace_analysis.labels.peer_names import distinct_name
 from zerostate.units import NS_PER_S
 
@@ -33,6 +40,10 @@ if TYPE_CHECKING:
 
 NAMESPACE: Final = "zerostate"
 """``service.namespace`` of all peers, so that none can pose as one of the operator's services."""
+
+_UNKNOWN_SERVICE: Final = "unknown_service"
+
+LOSS_POLL_S: Final = 1.0
 
 MIN_HEARTBEAT_GAP_S: Final = 0.2
 """Minimum time between exported snapshots, which no cumulative limit bounds."""
@@ -67,8 +78,13 @@ class Collector:
         self._tasks = tasks
         self._clock = clock
         self._counts = counts
+        self._host_name = exported_host_name(provider)
+        self._local_peers: BoundedDict[PeerId, None] = BoundedDict(MAX_PEERS)
+        """The peers that share this peer's backend and host."""
+
         self.names: MutableMapping[PeerId, str] = {}
         self.comparisons: BackendComparisons | None = None
+        self.lost: Final = LostSpans(self._resource_of, counts)
 
     async def on_message(self, message: Message) -> bytes:
         """Handle a ``task_spans`` request. Invalid spans are counted, not reported back."""
@@ -89,6 +105,13 @@ class Collector:
             raise MessageTooLargeError(
                 f"task_spans names more than {limits.MAX_MESSAGE_TASKS} tasks"
             )
+        if len(body.claims) > limits.MAX_CLAIMS:
+            self._counts["spans.rejected.too_many"] += 1
+            raise MessageTooLargeError(
+                f"task_spans claims more than {limits.MAX_CLAIMS} spans"
+            )
+        if body.host_name and body.host_name == self._host_name:
+            self._local_peers[message.author] = None
         for report in body.tasks:
             task = self._tasks.get(report.task_id)
             if task is None:
@@ -96,13 +119,26 @@ class Collector:
             else:
                 await self._collect(task, message.author, report)
                 await trio.lowlevel.checkpoint()
-        return b""
+        taken = self.lost.on_claim(message.author, body.claims)
+        return pb.TakenSpans(span_ids=taken).SerializeToString()
+
+    async def complete_lost_spans(self) -> None:
+        """Export the spans that lost peers have left open, until cancelled."""
+        lost = self.lost
+        while True:
+            await lost.has_work.wait()
+            await trio.sleep(LOSS_POLL_S)
+            forward_spans(self._provider, lost.complete_lost(self._peers.connected()))
+            if lost.is_empty:
+                lost.has_work = trio.Event()
 
     async def _collect(
         self, task: CollectedTask, author: PeerId, report: pb.TaskSpans
     ) -> None:
         accepted = accept(task, author, report, self._counts)
         if not accepted.spans:
+            if not (report.finished or report.running) and author in task.reporters:
+                task.reporters[author].retain(lambda _: False)
             return
         reporter = task.reporters[author]
         if reporter.offset_ns is None:
@@ -116,14 +152,19 @@ class Collector:
                 returned.shift(-reporter.offset_ns)
         export_program_logs(author, reporter, (r.span for r in accepted.spans))
         resource = self._resource(author, accepted.resource, reporter, report.omitted)
-        finished = [returned for returned in accepted.spans if returned.is_finished]
+        lost = self.lost
+        new = [r for r in accepted.spans if not lost.is_taken(author, r.span.span_id)]
+        finished = [returned for returned in new if returned.is_finished]
         reporter.is_exported = report.is_exported
         if not report.is_exported:
             forward_spans(self._provider, _forwarded(resource, finished))
+            for returned in finished if report.is_offered else ():
+                lost.take(author, returned.span.span_id)
         self._counts["spans.accepted"] += len(finished)
-        running = [returned for returned in accepted.spans if not returned.is_finished]
+        running = [returned for returned in new if not returned.is_finished]
         reporter.running = [returned.span for returned in running]
         reporter.snapshot = _forwarded(resource, running)
+        lost.on_report(task, author, report, (r.span.span_id for r in accepted.spans))
         if _is_heartbeat_due(reporter):
             if finished or reporter.heartbeat_s is None:
                 # Start an export without waiting, or the running spans would lack their
@@ -143,21 +184,28 @@ class Collector:
             async with trio.open_nursery() as nursery:
                 for peer_id in sharers & connected:
                     nursery.start_soon(self._request_report, peer_id)
-        marker = pb.Resource()
-        marker.attributes.add(key=attr.REPORTED_UNFINISHED).value.bool_value = True
-        # Concatenated protobuf messages merge.
-        unfinished = (
-            span._replace(resource=span.resource + marker.SerializeToString())
+        forward_spans(self._provider, self.lost.complete_disconnected(connected))
+        snapshots = (
+            unfinished(span)
             for task in self._tasks
             for peer_id in connected & task.reporters.keys()
             if not task.reporters[peer_id].is_exported
             for span in task.reporters[peer_id].snapshot
         )
-        forward_spans(self._provider, unfinished)
+        forward_spans(self._provider, snapshots)
 
     async def _request_report(self, peer_id: PeerId) -> None:
         with suppress(P2PError):
             await self._peers.request(peer_id, TASK_SPANS, b"")
+
+    def _resource_of(self, peer_id: PeerId) -> bytes:
+        name = self.names.get(peer_id, _UNKNOWN_SERVICE)
+        strings = {"service.name": name, "host.name": self._host_of(peer_id)}
+        return _encode_resource(peer_id, strings, {})
+
+    def _host_of(self, peer_id: PeerId) -> str | None:
+        # Without it, Jaeger takes the asynchronous spans of one host for clock skew.
+        return self._host_name if peer_id in self._local_peers else None
 
     def _resource(
         self,
@@ -169,31 +217,40 @@ class Collector:
         """Build the resource of returned spans. The peer chooses only a name and a version."""
         name = claimed.get("service.name", "")
         if not name.isprintable() or not name.strip():
-            name = "unknown_service"
+            name = _UNKNOWN_SERVICE
         if name == self._provider.resource_attributes.get("service.name"):
             # Jaeger's API ignores the namespace.
             name = distinct_name(name, author)
         self.names[author] = name
         strings = {
             "service.name": name,
-            "service.namespace": NAMESPACE,
             "service.version": claimed.get("service.version"),
-            "service.instance.id": author,
-            attr.PEER_ID: author,
-            attr.REPORTED_BY: author,
+            "host.name": self._host_of(author),
         }
         numbers = {
             attr.REPORTED_CLOCK_OFFSET_NS: reporter.offset_ns,
             attr.REPORTED_OMITTED_SPANS: omitted,
         }
-        resource = pb.Resource()
-        for key, text in strings.items():
-            if text:
-                resource.attributes.add(key=key).value.string_value = text
-        for key, number in numbers.items():
-            if number:
-                resource.attributes.add(key=key).value.int_value = number
-        return resource.SerializeToString()
+        return _encode_resource(author, strings, numbers)
+
+
+def _encode_resource(
+    author: PeerId, strings: Mapping[str, str | None], numbers: Mapping[str, int | None]
+) -> bytes:
+    identity = {
+        "service.namespace": NAMESPACE,
+        "service.instance.id": author,
+        attr.PEER_ID: author,
+        attr.REPORTED_BY: author,
+    }
+    resource = pb.Resource()
+    for key, text in {**strings, **identity}.items():
+        if text:
+            resource.attributes.add(key=key).value.string_value = text
+    for key, number in numbers.items():
+        if number:
+            resource.attributes.add(key=key).value.int_value = number
+    return resource.SerializeToString()
 
 
 def peer_resource(peer_id: PeerId) -> dict[str, str]:

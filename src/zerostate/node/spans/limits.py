@@ -16,6 +16,9 @@ MAX_MESSAGE_BYTES: Final = 1 << 20
 
 MAX_MESSAGE_TASKS: Final = 256
 
+MAX_CLAIMS: Final = 8_192
+"""Maximum number of span ids that one message claims: 64 KiB."""
+
 HEARTBEAT_INTERVAL_S: Final = 2.0
 """Interval at which a sender repeats the open spans of a task."""
 

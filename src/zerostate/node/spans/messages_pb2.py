@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#zerostate/node/spans/messages.proto\x12\x17zerostate.node.spans.v1\"V\n\rReturnedSpans\x12\x31\n\x05tasks\x18\x01 \x03(\x0b\x32\".zerostate.node.spans.v1.TaskSpans\x12\x12\n\ncomparison\x18\x02 \x01(\x0c\"}\n\tTaskSpans\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x16\n\x0ereceipt_sha256\x18\x02 \x01(\x0c\x12\x0f\n\x07omitted\x18\x03 \x01(\r\x12\x10\n\x08\x66inished\x18\x04 \x01(\x0c\x12\x0f\n\x07running\x18\x05 \x01(\x0c\x12\x13\n\x0bis_exported\x18\x06 \x01(\x08\"L\n\nTracesData\x12>\n\x0eresource_spans\x18\x01 \x03(\x0b\x32&.zerostate.node.spans.v1.ResourceSpans\"~\n\rResourceSpans\x12\x33\n\x08resource\x18\x01 \x01(\x0b\x32!.zerostate.node.spans.v1.Resource\x12\x38\n\x0bscope_spans\x18\x02 \x03(\x0b\x32#.zerostate.node.spans.v1.ScopeSpans\"A\n\x08Resource\x12\x35\n\nattributes\x18\x01 \x03(\x0b\x32!.zerostate.node.spans.v1.KeyValue\"J\n\nScopeSpans\x12-\n\x05scope\x18\x01 \x01(\x0b\x32\x1e.zerostate.node.spans.v1.Scope\x12\r\n\x05spans\x18\x02 \x03(\x0c\"\x15\n\x05Scope\x12\x0c\n\x04name\x18\x01 \x01(\t\"\xde\x03\n\x04Span\x12\x10\n\x08trace_id\x18\x01 \x01(\x0c\x12\x0f\n\x07span_id\x18\x02 \x01(\x0c\x12\x13\n\x0btrace_state\x18\x03 \x01(\t\x12\x16\n\x0eparent_span_id\x18\x04 \x01(\x0c\x12\x0c\n\x04name\x18\x05 \x01(\t\x12\x0c\n\x04kind\x18\x06 \x01(\r\x12\x1c\n\x14start_time_unix_nano\x18\x07 \x01(\x06\x12\x1a\n\x12\x65nd_time_unix_nano\x18\x08 \x01(\x06\x12\x35\n\nattributes\x18\t \x03(\x0b\x32!.zerostate.node.spans.v1.KeyValue\x12 \n\x18\x64ropped_attributes_count\x18\n \x01(\r\x12.\n\x06\x65vents\x18\x0b \x03(\x0b\x32\x1e.zerostate.node.spans.v1.Event\x12\x1c\n\x14\x64ropped_events_count\x18\x0c \x01(\r\x12,\n\x05links\x18\r \x03(\x0b\x32\x1d.zerostate.node.spans.v1.Link\x12\x1b\n\x13\x64ropped_links_count\x18\x0e \x01(\r\x12/\n\x06status\x18\x0f \x01(\x0b\x32\x1f.zerostate.node.spans.v1.Status\x12\r\n\x05\x66lags\x18\x10 \x01(\x07\"d\n\x05\x45vent\x12\x16\n\x0etime_unix_nano\x18\x01 \x01(\x06\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x35\n\nattributes\x18\x03 \x03(\x0b\x32!.zerostate.node.spans.v1.KeyValue\"o\n\x04Link\x12\x10\n\x08trace_id\x18\x01 \x01(\x0c\x12\x0f\n\x07span_id\x18\x02 \x01(\x0c\x12\x35\n\nattributes\x18\x04 \x03(\x0b\x32!.zerostate.node.spans.v1.KeyValue\x12\r\n\x05\x66lags\x18\x06 \x01(\x07\"\'\n\x06Status\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x0c\n\x04\x63ode\x18\x03 \x01(\r\"I\n\x08KeyValue\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x30\n\x05value\x18\x02 \x01(\x0b\x32!.zerostate.node.spans.v1.AnyValue\"\xc1\x01\n\x08\x41nyValue\x12\x16\n\x0cstring_value\x18\x01 \x01(\tH\x00\x12\x14\n\nbool_value\x18\x02 \x01(\x08H\x00\x12\x13\n\tint_value\x18\x03 \x01(\x03H\x00\x12\x16\n\x0c\x64ouble_value\x18\x04 \x01(\x01H\x00\x12:\n\x0b\x61rray_value\x18\x05 \x01(\x0b\x32#.zerostate.node.spans.v1.ArrayValueH\x00\x12\x15\n\x0b\x62ytes_value\x18\x07 \x01(\x0cH\x00\x42\x07\n\x05value\"=\n\nArrayValue\x12/\n\x06values\x18\x01 \x03(\x0b\x32\x1f.zerostate.node.spans.v1.Scalar\"l\n\x06Scalar\x12\x16\n\x0cstring_value\x18\x01 \x01(\tH\x00\x12\x14\n\nbool_value\x18\x02 \x01(\x08H\x00\x12\x13\n\tint_value\x18\x03 \x01(\x03H\x00\x12\x16\n\x0c\x64ouble_value\x18\x04 \x01(\x01H\x00\x42\x07\n\x05valueb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#zerostate/node/spans/messages.proto\x12\x17zerostate.node.spans.v1\"y\n\rReturnedSpans\x12\x31\n\x05tasks\x18\x01 \x03(\x0b\x32\".zerostate.node.spans.v1.TaskSpans\x12\x12\n\ncomparison\x18\x02 \x01(\x0c\x12\x0e\n\x06\x63laims\x18\x03 \x03(\x06\x12\x11\n\thost_name\x18\x04 \x01(\t\"\x1e\n\nTakenSpans\x12\x10\n\x08span_ids\x18\x01 \x03(\x06\"\xa5\x01\n\tTaskSpans\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x16\n\x0ereceipt_sha256\x18\x02 \x01(\x0c\x12\x0f\n\x07omitted\x18\x03 \x01(\r\x12\x10\n\x08\x66inished\x18\x04 \x01(\x0c\x12\x0f\n\x07running\x18\x05 \x01(\x0c\x12\x13\n\x0bis_exported\x18\x06 \x01(\x08\x12\x12\n\nasks_first\x18\x07 \x01(\x08\x12\x12\n\nis_offered\x18\x08 \x01(\x08\"L\n\nTracesData\x12>\n\x0eresource_spans\x18\x01 \x03(\x0b\x32&.zerostate.node.spans.v1.ResourceSpans\"~\n\rResourceSpans\x12\x33\n\x08resource\x18\x01 \x01(\x0b\x32!.zerostate.node.spans.v1.Resource\x12\x38\n\x0bscope_spans\x18\x02 \x03(\x0b\x32#.zerostate.node.spans.v1.ScopeSpans\"A\n\x08Resource\x12\x35\n\nattributes\x18\x01 \x03(\x0b\x32!.zerostate.node.spans.v1.KeyValue\"J\n\nScopeSpans\x12-\n\x05scope\x18\x01 \x01(\x0b\x32\x1e.zerostate.node.spans.v1.Scope\x12\r\n\x05spans\x18\x02 \x03(\x0c\"\x15\n\x05Scope\x12\x0c\n\x04name\x18\x01 \x01(\t\"\xde\x03\n\x04Span\x12\x10\n\x08trace_id\x18\x01 \x01(\x0c\x12\x0f\n\x07span_id\x18\x02 \x01(\x0c\x12\x13\n\x0btrace_state\x18\x03 \x01(\t\x12\x16\n\x0eparent_span_id\x18\x04 \x01(\x0c\x12\x0c\n\x04name\x18\x05 \x01(\t\x12\x0c\n\x04kind\x18\x06 \x01(\r\x12\x1c\n\x14start_time_unix_nano\x18\x07 \x01(\x06\x12\x1a\n\x12\x65nd_time_unix_nano\x18\x08 \x01(\x06\x12\x35\n\nattributes\x18\t \x03(\x0b\x32!.zerostate.node.spans.v1.KeyValue\x12 \n\x18\x64ropped_attributes_count\x18\n \x01(\r\x12.\n\x06\x65vents\x18\x0b \x03(\x0b\x32\x1e.zerostate.node.spans.v1.Event\x12\x1c\n\x14\x64ropped_events_count\x18\x0c \x01(\r\x12,\n\x05links\x18\r \x03(\x0b\x32\x1d.zerostate.node.spans.v1.Link\x12\x1b\n\x13\x64ropped_links_count\x18\x0e \x01(\r\x12/\n\x06status\x18\x0f \x01(\x0b\x32\x1f.zerostate.node.spans.v1.Status\x12\r\n\x05\x66lags\x18\x10 \x01(\x07\"d\n\x05\x45vent\x12\x16\n\x0etime_unix_nano\x18\x01 \x01(\x06\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x35\n\nattributes\x18\x03 \x03(\x0b\x32!.zerostate.node.spans.v1.KeyValue\"o\n\x04Link\x12\x10\n\x08trace_id\x18\x01 \x01(\x0c\x12\x0f\n\x07span_id\x18\x02 \x01(\x0c\x12\x35\n\nattributes\x18\x04 \x03(\x0b\x32!.zerostate.node.spans.v1.KeyValue\x12\r\n\x05\x66lags\x18\x06 \x01(\x07\"\'\n\x06Status\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x0c\n\x04\x63ode\x18\x03 \x01(\r\"I\n\x08KeyValue\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x30\n\x05value\x18\x02 \x01(\x0b\x32!.zerostate.node.spans.v1.AnyValue\"\xc1\x01\n\x08\x41nyValue\x12\x16\n\x0cstring_value\x18\x01 \x01(\tH\x00\x12\x14\n\nbool_value\x18\x02 \x01(\x08H\x00\x12\x13\n\tint_value\x18\x03 \x01(\x03H\x00\x12\x16\n\x0c\x64ouble_value\x18\x04 \x01(\x01H\x00\x12:\n\x0b\x61rray_value\x18\x05 \x01(\x0b\x32#.zerostate.node.spans.v1.ArrayValueH\x00\x12\x15\n\x0b\x62ytes_value\x18\x07 \x01(\x0cH\x00\x42\x07\n\x05value\"=\n\nArrayValue\x12/\n\x06values\x18\x01 \x03(\x0b\x32\x1f.zerostate.node.spans.v1.Scalar\"l\n\x06Scalar\x12\x16\n\x0cstring_value\x18\x01 \x01(\tH\x00\x12\x14\n\nbool_value\x18\x02 \x01(\x08H\x00\x12\x13\n\tint_value\x18\x03 \x01(\x03H\x00\x12\x16\n\x0c\x64ouble_value\x18\x04 \x01(\x01H\x00\x42\x07\n\x05valueb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,33 +32,35 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'zerostate.node.spans.messag
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_RETURNEDSPANS']._serialized_start=64
-  _globals['_RETURNEDSPANS']._serialized_end=150
-  _globals['_TASKSPANS']._serialized_start=152
-  _globals['_TASKSPANS']._serialized_end=277
-  _globals['_TRACESDATA']._serialized_start=279
-  _globals['_TRACESDATA']._serialized_end=355
-  _globals['_RESOURCESPANS']._serialized_start=357
-  _globals['_RESOURCESPANS']._serialized_end=483
-  _globals['_RESOURCE']._serialized_start=485
-  _globals['_RESOURCE']._serialized_end=550
-  _globals['_SCOPESPANS']._serialized_start=552
-  _globals['_SCOPESPANS']._serialized_end=626
-  _globals['_SCOPE']._serialized_start=628
-  _globals['_SCOPE']._serialized_end=649
-  _globals['_SPAN']._serialized_start=652
-  _globals['_SPAN']._serialized_end=1130
-  _globals['_EVENT']._serialized_start=1132
-  _globals['_EVENT']._serialized_end=1232
-  _globals['_LINK']._serialized_start=1234
-  _globals['_LINK']._serialized_end=1345
-  _globals['_STATUS']._serialized_start=1347
-  _globals['_STATUS']._serialized_end=1386
-  _globals['_KEYVALUE']._serialized_start=1388
-  _globals['_KEYVALUE']._serialized_end=1461
-  _globals['_ANYVALUE']._serialized_start=1464
-  _globals['_ANYVALUE']._serialized_end=1657
-  _globals['_ARRAYVALUE']._serialized_start=1659
-  _globals['_ARRAYVALUE']._serialized_end=1720
-  _globals['_SCALAR']._serialized_start=1722
-  _globals['_SCALAR']._serialized_end=1830
+  _globals['_RETURNEDSPANS']._serialized_end=185
+  _globals['_TAKENSPANS']._serialized_start=187
+  _globals['_TAKENSPANS']._serialized_end=217
+  _globals['_TASKSPANS']._serialized_start=220
+  _globals['_TASKSPANS']._serialized_end=385
+  _globals['_TRACESDATA']._serialized_start=387
+  _globals['_TRACESDATA']._serialized_end=463
+  _globals['_RESOURCESPANS']._serialized_start=465
+  _globals['_RESOURCESPANS']._serialized_end=591
+  _globals['_RESOURCE']._serialized_start=593
+  _globals['_RESOURCE']._serialized_end=658
+  _globals['_SCOPESPANS']._serialized_start=660
+  _globals['_SCOPESPANS']._serialized_end=734
+  _globals['_SCOPE']._serialized_start=736
+  _globals['_SCOPE']._serialized_end=757
+  _globals['_SPAN']._serialized_start=760
+  _globals['_SPAN']._serialized_end=1238
+  _globals['_EVENT']._serialized_start=1240
+  _globals['_EVENT']._serialized_end=1340
+  _globals['_LINK']._serialized_start=1342
+  _globals['_LINK']._serialized_end=1453
+  _globals['_STATUS']._serialized_start=1455
+  _globals['_STATUS']._serialized_end=1494
+  _globals['_KEYVALUE']._serialized_start=1496
+  _globals['_KEYVALUE']._serialized_end=1569
+  _globals['_ANYVALUE']._serialized_start=1572
+  _globals['_ANYVALUE']._serialized_end=1765
+  _globals['_ARRAYVALUE']._serialized_start=1767
+  _globals['_ARRAYVALUE']._serialized_end=1828
+  _globals['_SCALAR']._serialized_start=1830
+  _globals['_SCALAR']._serialized_end=1938
 # @@protoc_insertion_point(module_scope)

@@ -7,28 +7,42 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ReturnedSpans(_message.Message):
-    __slots__ = ("tasks", "comparison")
+    __slots__ = ("tasks", "comparison", "claims", "host_name")
     TASKS_FIELD_NUMBER: _ClassVar[int]
     COMPARISON_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    HOST_NAME_FIELD_NUMBER: _ClassVar[int]
     tasks: _containers.RepeatedCompositeFieldContainer[TaskSpans]
     comparison: bytes
-    def __init__(self, tasks: _Optional[_Iterable[_Union[TaskSpans, _Mapping]]] = ..., comparison: _Optional[bytes] = ...) -> None: ...
+    claims: _containers.RepeatedScalarFieldContainer[int]
+    host_name: str
+    def __init__(self, tasks: _Optional[_Iterable[_Union[TaskSpans, _Mapping]]] = ..., comparison: _Optional[bytes] = ..., claims: _Optional[_Iterable[int]] = ..., host_name: _Optional[str] = ...) -> None: ...
+
+class TakenSpans(_message.Message):
+    __slots__ = ("span_ids",)
+    SPAN_IDS_FIELD_NUMBER: _ClassVar[int]
+    span_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, span_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TaskSpans(_message.Message):
-    __slots__ = ("task_id", "receipt_sha256", "omitted", "finished", "running", "is_exported")
+    __slots__ = ("task_id", "receipt_sha256", "omitted", "finished", "running", "is_exported", "asks_first", "is_offered")
     TASK_ID_FIELD_NUMBER: _ClassVar[int]
     RECEIPT_SHA256_FIELD_NUMBER: _ClassVar[int]
     OMITTED_FIELD_NUMBER: _ClassVar[int]
     FINISHED_FIELD_NUMBER: _ClassVar[int]
     RUNNING_FIELD_NUMBER: _ClassVar[int]
     IS_EXPORTED_FIELD_NUMBER: _ClassVar[int]
+    ASKS_FIRST_FIELD_NUMBER: _ClassVar[int]
+    IS_OFFERED_FIELD_NUMBER: _ClassVar[int]
     task_id: str
     receipt_sha256: bytes
     omitted: int
     finished: bytes
     running: bytes
     is_exported: bool
-    def __init__(self, task_id: _Optional[str] = ..., receipt_sha256: _Optional[bytes] = ..., omitted: _Optional[int] = ..., finished: _Optional[bytes] = ..., running: _Optional[bytes] = ..., is_exported: bool = ...) -> None: ...
+    asks_first: bool
+    is_offered: bool
+    def __init__(self, task_id: _Optional[str] = ..., receipt_sha256: _Optional[bytes] = ..., omitted: _Optional[int] = ..., finished: _Optional[bytes] = ..., running: _Optional[bytes] = ..., is_exported: bool = ..., asks_first: bool = ..., is_offered: bool = ...) -> None: ...
 
 class TracesData(_message.Message):
     __slots__ = ("resource_spans",)

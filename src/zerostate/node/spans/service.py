@@ -16,10 +16,11 @@ from typing import TYPE_CHECKING, Final, final
 from weakref import WeakValueDictionary
 
 import trio
+from google.protobuf.message import DecodeError
 from typing_extensions import override
 
 from zerostate.clock import Clock
-from zerostate.errors import P2PError
+from zerostate.errors import P2PError, RemoteError
 from zerostate.ids import PeerId
 from zerostate.node.peer_names import PeerNames
 from zerostate.node.spans import limits
@@ -42,6 +43,7 @@ from zerostate.telemetry.sharing import (
     ObservedProvider,
     SharedSpanEncoder,
     export_encoder,
+    exported_host_name,
     exports,
 )
 from zerostate.telemetry.trust import Admission, Treatment
@@ -68,6 +70,8 @@ NAMES_TIMEOUT_S: Final = 4 * SEND_INTERVAL_S
 NAMES_POLL_S: Final = 0.05
 
 _MAX_REPORT_BYTES: Final = limits.MAX_FINISHED_BYTES + limits.MAX_RUNNING_BYTES + 1024
+
+_MAX_TASKS_BYTES: Final = limits.MAX_MESSAGE_BYTES - 8 * limits.MAX_CLAIMS - 1024
 
 _logger: Final = logging.getLogger("zerostate.node")
 
@@ -99,6 +103,7 @@ class SpanReturns(SpanExchange):
         self._recorder = provider if isinstance(provider, RecorderProvider) else None
         resource = self._recorder.resource_attributes if self._recorder else {}
         self._captures = Captures(sharing, SharedSpanEncoder(resource), self._counts)
+        self._host_name = exported_host_name(self._recorder) if self._recorder else ""
         self._tasks = CollectedTasks()
         self.names: Final[BoundedDict[PeerId, str]] = BoundedDict(MAX_NAMES)
         self.peer_names: Final = PeerNames(self.names)
@@ -125,7 +130,9 @@ class SpanReturns(SpanExchange):
             return {}
         task = self._tasks.task_of(span)
         if task is None:
-            return {"shares_spans": self._captures.is_shared(span, to)}
+            if is_shared := self._captures.is_shared(span, to):
+                self._captures.promise(span)
+            return {"shares_spans": is_shared}
         task.parents[span.span_id.to_bytes(8)] = Parent(to, message_type)
         return {"wants_spans": task.task_id}
 
@@ -158,6 +165,10 @@ class SpanReturns(SpanExchange):
                 discard(span)
             elif message.shares_spans:
                 task.sharers.add(message.author)
+                if self._collector is not None:
+                    self._collector.lost.on_handler(
+                        task, message.author, span, is_gossip=message.topic is not None
+                    )
             elif message.topic is None:
                 span.set_attribute(attr.PEER_SHARES_SPANS, False)
         elif message.wants_spans:
@@ -209,6 +220,9 @@ class SpanReturns(SpanExchange):
             async with open_background() as nursery:
                 self._compare_backends(peers, clock, nursery)
                 start_clean(nursery, upkeep.run, "returning spans", self._run)
+                if self._collector is not None:
+                    complete = self._collector.complete_lost_spans
+                    start_clean(nursery, upkeep.run, "completing spans", complete)
                 try:
                     yield
                 finally:
@@ -239,31 +253,41 @@ class SpanReturns(SpanExchange):
         with trio.CancelScope(shield=True):
             with trio.move_on_after(SHUTDOWN_TIMEOUT_S):
                 await self.flush()
+            for requester in self._captures.holds.requesters():
+                self._captures.holds.release_all(requester)
             if self._collector is not None:
                 await self._collector.close(SHUTDOWN_TIMEOUT_S)
 
     async def _on_message(self, collector: Collector, message: Message) -> bytes:
         if not message.body:  # from a requester that is stopping
             self._captures.on_requester_stop(message.author)
-            await self._send(message.author, 0.0)
+            try:
+                await self._send(message.author, 0.0)
+            finally:
+                self._captures.holds.release_all(message.author)
         return await collector.on_message(message)
 
     async def flush(self) -> None:
         """Send all finished spans to connected requesters now. Never raises."""
         async with trio.open_nursery() as nursery:
             # The spans of a message that is still in flight have left their captures.
-            for requester in {*self._captures.requesters(), *self._locks}:
+            for requester in {*self._requesters(), *self._locks}:
                 start_clean(nursery, self._send, requester, 0.0)
+
+    def _requesters(self) -> set[PeerId]:
+        return self._captures.requesters() | self._captures.holds.requesters()
 
     async def _run(self) -> None:
         async with trio.open_nursery() as nursery:
             while True:
                 await self._has_work.wait()
                 await trio.sleep(SEND_INTERVAL_S)
-                requesters = self._captures.requesters()
+                requesters = self._requesters()
                 if not requesters:
                     self._has_work = trio.Event()
                 for requester in requesters:
+                    if self._peers and requester not in self._peers.connected():
+                        self._captures.holds.release_unanswered(requester)
                     # A slow requester must not delay the others.
                     if requester not in self._locks:
                         nursery.start_soon(self._send, requester, RECONNECT_GRACE_S)
@@ -295,30 +319,61 @@ class SpanReturns(SpanExchange):
             size_bytes += report.ByteSize()
             is_full = (
                 len(batch) == limits.MAX_MESSAGE_TASKS
-                or size_bytes + _MAX_REPORT_BYTES > limits.MAX_MESSAGE_BYTES
+                or size_bytes + _MAX_REPORT_BYTES > _MAX_TASKS_BYTES
             )
             if is_full:
                 break
-        if not batch:
+        holds = captures.holds
+        # A span is claimed only with or after the report of its end.
+        if not is_full and (batch or requester in peers.connected()):
+            message.claims.extend(
+                holds.claimable(requester, with_open=captures.is_closed)
+            )
+        if not (batch or message.claims):
             return False
+        await self._deliver(peers, requester, message, batch)
+        return is_full
+
+    async def _deliver(
+        self,
+        peers: PeerNode,
+        requester: PeerId,
+        message: pb.ReturnedSpans,
+        batch: list[tuple[Capture, int]],
+    ) -> None:
+        holds = self._captures.holds
         if any(report.is_exported for report in message.tasks):
-            self._ensure_export(message)
+            message.host_name = self._host_name
+            self._offer_if_failing(message)
         body = message.SerializeToString()
         try:
-            await peers.request(requester, TASK_SPANS, body, timeout_s=SEND_TIMEOUT_S)
+            response = await peers.request(
+                requester, TASK_SPANS, body, timeout_s=SEND_TIMEOUT_S
+            )
         except P2PError as exc:
             _logger.debug("cannot return spans to %s: %s", requester, exc)
             for capture, span_count in batch:
                 self._captures.omit(capture, span_count)
+            if isinstance(exc, RemoteError):
+                holds.release(requester, message.claims)
+            holds.release_unanswered(requester)
         else:
             self._counts["spans.returned"] += sum(count for _, count in batch)
-        return is_full
-
-    def _ensure_export(self, message: pb.ReturnedSpans) -> None:
-        """Start exporting the reported spans, or have the requester export them too."""
-        if self._backend is not None and self._backend.is_failing():
-            for report in message.tasks:
-                report.is_exported = False
-        elif self._recorder is not None:
+            holds.release(requester, message.claims, _taken(response))
+        if message.claims and self._recorder is not None:
             # This peer has the only copy, which a crash would lose until the next batch.
             self._recorder.force_flush(0)
+
+    def _offer_if_failing(self, message: pb.ReturnedSpans) -> None:
+        """Have the requester export the reported spans while this peer's exports fail."""
+        if self._backend is not None and self._backend.is_failing():
+            for report in message.tasks:
+                report.is_exported, report.is_offered = False, report.is_exported
+
+
+def _taken(response: bytes) -> frozenset[int]:
+    """Return the spans that a requester has exported. Older releases respond with nothing."""
+    try:
+        return frozenset(pb.TakenSpans.FromString(response).span_ids)
+    except DecodeError:
+        return frozenset()

@@ -1,7 +1,7 @@
 """A requester's record of its own spans, and of the span contexts that it has sent."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from time import time_ns
 from typing import Final, NamedTuple, final
@@ -52,10 +52,22 @@ class Reporter:
     is_exported: bool = False
     """Whether the peer itself exports its spans to the requester's backend."""
 
+    asks_first: bool = False
+    """Whether the peer claims a span before it exports it."""
+
+    reported_s: float = 0.0
+
     heartbeat_s: float | None = None
 
     logged: Counter[bytes] = field(default_factory=Counter)
     """Number of the program's log lines that have been exported, by span id."""
+
+    def retain(self, is_open: Callable[[bytes], bool]) -> None:
+        """Drop the running spans whose ids do not satisfy `is_open`."""
+        pairs = zip(self.running, self.snapshot, strict=True)
+        kept = [pair for pair in pairs if is_open(pair[0].span_id)]
+        self.running = [span for span, _ in kept]
+        self.snapshot = [forwarded for _, forwarded in kept]
 
 
 @final

@@ -107,14 +107,14 @@ class Scene:
 
 
 @asynccontextmanager
-async def open_scene(*, sharing="none", bob_clock=None, backends=()):
+async def open_scene(*, sharing="none", bob_clock=None, backends=(), resource=()):
     network, peers = MemoryNetwork(), []
     known = frozenset(identity.peer_id for identity in IDENTITIES)
     config = P2PConfig(known=known, health_interval_s=0, dht=False)
     async with AsyncExitStack() as stack:
         for name, identity in zip(("alice", "bob", "carol"), IDENTITIES, strict=True):
             clock = (bob_clock if name == "bob" else None) or SystemClock()
-            exporter = Exporter(name)
+            exporter = Exporter(name, **dict(resource))
             backend = NamedBackend(backends[name]) if name in backends else None
             returns = SpanReturns(
                 exporter.provider, sharing=sharing, collects=True, backend=backend
@@ -356,3 +356,13 @@ async def test_child_of_root_must_be_an_execution_linked_to_its_request(
 
     assert len(scene.returned()) == is_accepted
     assert scene.violations() == ({} if is_accepted else {"unknown_parent": 1})
+
+
+@pytest.mark.parametrize(("claimed", "exported"), [("here", "here"), ("there", None)])
+async def test_returned_span_has_a_host_only_if_it_is_the_requesters(claimed, exported):
+    async with open_scene(resource={"host.name": "here"}) as scene:
+        await scene.start_task()
+        await scene.send_body(pb.ReturnedSpans(host_name=claimed).SerializeToString())
+        await scene.send(scene.span())
+
+        assert scene.returned()[0].resource.get("host.name") == exported

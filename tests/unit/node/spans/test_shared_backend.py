@@ -46,10 +46,10 @@ async def test_requester_forwards_spans_unless_the_backend_is_shared(
         assert scene.alice.returns.names[scene.bob.node.peer_id] == "bob"
 
 
-async def test_requester_forwards_spans_while_the_members_export_fails():
+async def test_only_the_requester_exports_spans_while_the_members_export_fails():
     async with open_scene(sharing="all", backends=SHARED) as scene:
         scene.bob.backend.is_failing = lambda: True
-        assert await run_task(scene) == (1, 1)
+        assert await run_task(scene) == (1, 0)
 
 
 @pytest.mark.parametrize(("backend", "offset_s"), [("ours", 5), ("hers", 0)])
