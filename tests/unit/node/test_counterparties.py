@@ -41,7 +41,7 @@ async def test_load_skips_unfunded_on_chain_channel(world):
     async with world.started() as pair:
         assert PAYER.peer_id not in await Counterparties.load(pair.payee)
         async with pair.watching("payee"):
-            pair.clock.advance(3601)
+            await pair.idle("payee", 3601)
             (view,) = await pair.payee.views()
             await pair.until("payee", view.channel_id, "settled")
         assert PAYER.peer_id not in await Counterparties.load(pair.payee)
