@@ -91,6 +91,16 @@ async def program_scenario(world):
     assert (await world.run(module)).error_code is None
 
 
+async def starvation_scenario(world):
+    async def starved(_cpu_s):
+        return 0.1
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("zerostate.execution.modules.wait_until_starved", starved)
+        report = await world.run(writing_stderr("not compiled yet"))
+    assert report.error_code is None
+
+
 async def queue_scenario(world):
     async with trio.open_nursery() as nursery:
         for _ in range(MAX_SEARCHING + 1):
@@ -242,6 +252,7 @@ async def run_scenarios(directory):
             (
                 task_outcomes_scenario,
                 program_scenario,
+                starvation_scenario,
                 queue_scenario,
                 rerun_scenario,
                 guild_scenario,
