@@ -3,7 +3,7 @@
 conventions: |
   ## Authentication
 
-  On loopback, no token is needed by default. With `--host`, send `Authorization: Bearer TOKEN`; see
+  On loopback, no token is needed by default. With `--host`, send `Authorization: Bearer TOKEN`, or `ZeroState-Token: TOKEN` if a proxy needs that header; see
   [Access](../operate/access.md). `/v1/*` and `/api/zs/import` require the write permission,
   `/api/zs/delete` and the paths below it the delete permission, `POST` requests under `/api/zs/triage` the triage permission,
   those under `/api/zs/destinations` the notify permission and `Content-Type: application/json`, and the other routes of the UI port the read permission. The UI port rejects cross-origin requests.
