@@ -37,7 +37,7 @@ class DerivedData:
         database: Database | None = None,
         retention: Retention | None = None,
     ) -> None:
-        self._logs = sources.logs and OptionalLogs(sources.logs, clock)
+        self._logs = OptionalLogs(sources.logs, clock) if sources.logs else None
         self.sources: Final = replace(sources, logs=self._logs)
         self.clock: Final = clock
         self.database: Final = database or Database(None)

@@ -452,9 +452,9 @@ def points_of(rows: Iterable[OperationMetrics], query: RedQuery) -> list[Point]:
     for row in rows:
         points[row.minute].append(row)
     return [
-        {
-            "start": minute * MINUTE_NS // NS_PER_US,
+        Point(
+            start=minute * MINUTE_NS // NS_PER_US,
             **aggregate_red_fields(group, query.seconds(minute)),
-        }
+        )
         for minute, group in sorted(points.items())
     ]
