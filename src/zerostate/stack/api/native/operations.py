@@ -451,10 +451,9 @@ def points_of(rows: Iterable[OperationMetrics], query: RedQuery) -> list[Point]:
     points: defaultdict[int, list[OperationMetrics]] = defaultdict(list)
     for row in rows:
         points[row.minute].append(row)
-    return [
-        Point(
-            start=minute * MINUTE_NS // NS_PER_US,
-            **aggregate_red_fields(group, query.seconds(minute)),
-        )
-        for minute, group in sorted(points.items())
-    ]
+    figures: list[Point] = []
+    for minute, group in sorted(points.items()):
+        point = cast("Point", aggregate_red_fields(group, query.seconds(minute)))
+        point["start"] = minute * MINUTE_NS // NS_PER_US
+        figures.append(point)
+    return figures
