@@ -11,8 +11,10 @@ from zerostate.errors import OtlpDecodeError
 from zerostate.stack.config.bounds import StoreBounds
 from zerostate.stack.otlp import ValueMap
 from zerostate.stack.otlp.protobuf_encode import encode_value
-from zerostate.stack.store import DurableStore, LogQuery, TagCondition
+from zerostate.stack.store import DurableStore, LogQuery, TagCondition, log_context
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
+from zerostate.stack.store.log_context import WINDOW_NS, find_context, log_id
+from zerostate.stack.store.model.log_field_values import field_values
 from zerostate.stack.store.model.log_templates import fill_template
 from zerostate.stack.store.model.logs import LogReader
 
@@ -397,3 +399,77 @@ def test_find_rejects_records_that_exceed_the_memory_limit(with_store):
             await store.logs.find(LogQuery(limit=4))
 
     with_store(scenario)
+
+
+async def context_bodies(logs: LogReader, word: str, lines: int, duplicate: int = 0):
+    page = await logs.find(LogQuery(words=(word,)))
+    context = await find_context(logs, "shop", log_id(page.logs[0]), lines, duplicate)
+    records = *context.before, context.log, *context.after
+    return "".join(log.record.body for log in records) + "?" * context.is_partial
+
+
+def test_context_has_the_records_of_one_process_in_order_of_arrival(with_store):
+    now_ns = 2 * WINDOW_NS
+    offsets_ns = [-WINDOW_NS - 1, -1, -1, 0, 0, 0, 0, 0, 1, 1, WINDOW_NS + 1]
+    own = {"pid": 1, "host": 7}
+    others = [{"pid": 12, "host": 7}, own | {"worker": 2}, {"pid": 1}]
+
+    async def scenario(store):
+        for index, text in enumerate("<abxcxdefg>"):
+            time_ns = now_ns + offsets_ns[index]
+            resource = dict(reversed(own.items())) if index % 2 else own
+            request = log_request(text_record(text, time_ns), resource=resource)
+            noise = text_record(str(index), time_ns)
+            await store.log_writer.write_protobuf(
+                request + b"".join(log_request(noise, resource=r) for r in others)
+            )
+        cases = [("c", 1), ("c", 3), ("c", 50), ("a", 2), ("x", 1), ("x", 1, 1)]
+        return [await context_bodies(store.logs, *case) for case in cases]
+
+    expected = ["xcx", "abxcxde", "abxcxdefg", "<abx", "cxd", "bxc"]
+    assert with_store(scenario) == expected
+
+
+def test_context_is_partial_among_too_many_equal_timestamps(with_store, monkeypatch):
+    monkeypatch.setattr(log_context, "MAX_SIMULTANEOUS", 3)
+
+    async def scenario(store):
+        records = text_record("a", 1), *(text_record(text, 2) for text in "bcde")
+        await store.log_writer.write_protobuf(log_request(*records))
+        return [await context_bodies(store.logs, "d", lines) for lines in (1, 2)]
+
+    assert with_store(scenario) == ["cde", "cde?"]
+
+
+def test_each_listed_field_is_a_filter_that_finds_its_record(with_store):
+    text = text_record(
+        r'{"a": {"b c": "say \"Jos\u00e9\"", "n": 1.0E10, "ok": true}, "x.y": NaN,'
+        r' "big": 123456789012345678901234567890, "empty": "", "no": null}'
+    )
+    text.attributes.add(key="http.request").value.string_value = '{"id": -7}'
+    mapped = text_record("", 2)
+    mapped.body.CopyFrom(
+        encode_value(ValueMap((("m", ValueMap((("f", 2.5), ("$i", 3)))),)))
+    )
+
+    async def scenario(store):
+        await store.log_writer.write_protobuf(log_request(text, mapped))
+        found = {}
+        for log in (await store.logs.find(LogQuery())).logs:
+            for key, value in field_values(log.record).items():
+                query = LogQuery(tags=(TagCondition.from_text(key, value),))
+                found[key] = (await store.logs.find(query)).logs == (log,)
+        return found
+
+    keys = (
+        "a.b c",
+        "a.n",
+        "a.ok",
+        "x.y",
+        "big",
+        "empty",
+        "http.request.id",
+        "m.f",
+        "m.$i",
+    )
+    assert with_store(scenario) == dict.fromkeys(keys, True)

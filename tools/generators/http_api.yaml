@@ -106,6 +106,11 @@ parameters:
   job: job ID, in a trace with several jobs; the first by default
   task: task ID, in a trace with several tasks; the first by default
   words: up to 16 case-insensitive substrings of the displayed message; quote a phrase
+  exclude: like `words`, but none of them may occur
+  logger: exact name of the logger
+  id@logs: the `id` of a log record
+  lines: records on each side; 10 by default, at most 200
+  duplicate: selects among identical records, which share an `id`; the newest is 0, the default
   severity: minimum severity, as a name such as `warn` or an OTLP number
   attributes: JSON object of attributes that must match
   traceId: trace ID; without a time range, all time is searched
@@ -311,7 +316,7 @@ sections:
       body: [application/json]
       returns: DeletionPreview
     /api/zs/delete/preview/logs:
-      summary: The keys of up to 100,000 log records that match `words`, `service`, `severity`, `attributes`, `traceId`, `start`, `end` and `since` in the body. Deletes nothing.
+      summary: The keys of up to 100,000 log records that match `words`, `exclude`, `service`, `logger`, `severity`, `attributes`, `traceId`, `start`, `end` and `since` in the body. Deletes nothing.
       body: [application/json]
       returns: DeletionPreview
     /api/zs/delete:
@@ -450,12 +455,16 @@ sections:
       query: start end since q
     /api/zs/logs:
       summary: Matching `logs` as OTLP JSON records; paginated.
-      query: start end since service environment words severity attributes traceId spanId order limit@logs pageToken
+      query: start end since service environment words exclude logger severity attributes traceId spanId order limit@logs pageToken
       returns: Logs
     /api/zs/logs/volume:
       returns: LogVolume
       summary: Record `counts` by severity, in steps of `stepNanos` from `startTimeUnixNano`. `traceId` requires a time range here.
-      query: start end since service environment words severity attributes traceId spanId
+      query: start end since service environment words exclude logger severity attributes traceId spanId
+    /api/zs/logs/context:
+      summary: A `log` record with the records `before` and `after` it from the same process, oldest first; see [Surrounding lines](logs.md#surrounding-lines). 404 if it is not stored.
+      query: service! id@logs! lines duplicate
+      returns: SurroundingLogs
     /api/zs/logs/services:
       returns: LogServices
       summary: The `services` that have logs.

@@ -13,11 +13,18 @@ def text_record(text: str, time_ns: int = 1, **fields) -> LogRecord:
     return record
 
 
-def log_request(*records: LogRecord, service: str = "shop", scope: str = "") -> bytes:
+def log_request(
+    *records: LogRecord,
+    service: str = "shop",
+    scope: str = "",
+    resource: dict[str, int] | None = None,
+) -> bytes:
     """Return an export request with the records of one service."""
     request = ExportLogsServiceRequest()
     group = request.resource_logs.add()
     group.resource.attributes.add(key="service.name").value.string_value = service
+    for key, number in (resource or {}).items():
+        group.resource.attributes.add(key=key).value.int_value = number
     scope_logs = group.scope_logs.add(log_records=records)
     if scope:
         scope_logs.scope.name = scope

@@ -820,12 +820,16 @@ export interface ListedTask extends TaskSummary {
 }
 
 export interface Log extends Attributed {
+  id: string;
   service: string;
   timeUnixNano: string;
   observedTimeUnixNano: string;
   severityNumber: number;
   severityText?: string;
   level?: string;
+  effectiveSeverity: number;
+  logger?: string;
+  fields?: Record<string, string>;
   body: AnyValue;
   /** the body with its values filled in, if it is a template */
   message?: string;
@@ -1516,6 +1520,13 @@ export interface Stage {
   startTimeUnixNano: string;
   durationNano: string;
   error: string | null;
+}
+
+export interface SurroundingLogs {
+  before: Log[];
+  log: Log;
+  after: Log[];
+  partial?: boolean;
 }
 
 export interface Task extends TaskSummary, TaskTimeline {

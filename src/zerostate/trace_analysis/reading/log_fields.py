@@ -58,15 +58,17 @@ class LogReading(NamedTuple):
     logger: str = ""
 
 
-def parse_object(text: str) -> dict[str, object]:
+def parse_object(text: str, *, keeps_number_text: bool = False) -> dict[str, object]:
     """Return the members of a JSON object, or none if the text is anything else.
 
     The first of two equal keys decides, because loggers write their own fields first.
+    With `keeps_number_text`, numbers are returned as the strings that were written.
     """
     if not OBJECT_START.match(text):
         return {}
+    decode = _decode_number_text if keeps_number_text else _decode
     try:
-        members: dict[str, object] = _decode(text)
+        members: dict[str, object] = decode(text)
     except (ValueError, RecursionError):
         return {}
     return members
@@ -86,6 +88,10 @@ def _integer(digits: str) -> int | str:
 
 _decode: Final = json.JSONDecoder(
     object_pairs_hook=first_members, parse_int=_integer
+).decode
+
+_decode_number_text: Final = json.JSONDecoder(
+    object_pairs_hook=first_members, parse_int=str, parse_float=str, parse_constant=str
 ).decode
 
 

@@ -77,6 +77,8 @@ def test_preview_above_the_limit_is_marked(app, monkeypatch):
         (TRACES, {"query": "{}", "since": ""}, "must be a non-empty string"),
         (LOGS, {}, "specify words"),
         (LOGS, {"words": '""', "service": "a"}, "must not be empty"),
+        (LOGS, {"words": "a", "exclude": '""'}, "must not be empty"),
+        (LOGS, {"words": "a", "logger": ""}, "must be a non-empty string"),
         (LOGS, {"words": "a", "service": ""}, "must be a non-empty string"),
         ("/api/zs/delete", {}, "must list the keys"),
         ("/api/zs/delete", {"history": "no"}, "true or false"),

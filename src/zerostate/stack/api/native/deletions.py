@@ -58,7 +58,10 @@ WAIT_S: Final = 10.0
 """How long a response waits for the deletion to complete."""
 
 _TIMES: Final = ("start", "end", "since")
-_LOG_FILTERS: Final = ("words", "service", "severity", "attributes", "traceId", *_TIMES)
+_LOG_FILTERS: Final = (
+    *("words", "exclude", "service", "logger", "severity", "attributes", "traceId"),
+    *_TIMES,
+)
 _KEY: Final = re.compile(r"[0-9a-fA-F]{32}")
 
 _log: Final = logging.getLogger(__name__)
@@ -137,10 +140,14 @@ class DeletionsApi:
             raise InvalidQueryError(
                 "specify words, a filter or a time range of the records to delete"
             )
-        if ("words" in params and not query.words) or (
-            "attributes" in params and not query.tags
-        ):
-            raise InvalidQueryError("'words' and 'attributes' must not be empty")
+        lists = {
+            "words": query.words,
+            "exclude": query.excluded_words,
+            "attributes": query.tags,
+        }
+        for name, values in lists.items():
+            if name in params and not values:
+                raise InvalidQueryError(f"'{name}' must not be empty")
         if text := params.get("traceId"):
             trace_id = await find_trace_id(self._store.reader, "traceId", text)
             query = replace(query, trace_id=trace_id)

@@ -1,4 +1,4 @@
-"""Log search by content and by trace id."""
+"""Log search by content and by trace id, and the lines around a record."""
 
 import re
 from dataclasses import replace
@@ -11,7 +11,7 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock, SystemClock
-from zerostate.errors import InvalidQueryError
+from zerostate.errors import InvalidQueryError, TraceNotFoundError
 from zerostate.stack.api.native.schemas import Logs, LogServices, LogVolume
 from zerostate.stack.api.params import (
     check_tags,
@@ -32,12 +32,26 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import attributes_to_json, log_record_to_json
 from zerostate.stack.otlp.log_model import SEVERITIES, SEVERITY_NUMBERS, severity_name
 from zerostate.stack.store import LogPage, LogQuery, LogReader, Reader, StoredLog
+from zerostate.stack.store.log_context import (
+    DIGEST_BYTES,
+    MAX_SIMULTANEOUS,
+    LogContext,
+    LogId,
+    find_context,
+    log_id,
+)
+from zerostate.stack.store.model.log_field_values import field_values
 from zerostate.stack.store.model.log_templates import fill_template
 from zerostate.stack.store.model.records import END_OF_TIME_NS
 
 MAX_LOGS: Final = 1_000
 
 _DEFAULT_LOGS: Final = 100
+
+MAX_CONTEXT_LINES: Final = 200
+"""On each side of a record. Both sides together are smaller than a page of a search."""
+
+_DEFAULT_CONTEXT_LINES: Final = 10
 
 VOLUME_STEPS: Final = 60
 
@@ -49,6 +63,7 @@ _MAX_SKIPPED: Final = 10**6
 
 _WORDS: Final = re.compile(r'"([^"]*)"|([^\s"]+)')
 _TOKEN: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,7})", re.ASCII)
+_ID: Final = re.compile(rf"([0-9]{{1,20}})-([0-9a-f]{{{2 * DIGEST_BYTES}}})")
 _TIMES: Final = ("start", "end", "since")
 
 
@@ -64,6 +79,7 @@ class LogsApi:
     def routes(self) -> list[BaseRoute]:
         endpoints = {
             "/api/zs/logs": self._search,
+            "/api/zs/logs/context": self._context,
             "/api/zs/logs/services": self._services,
             "/api/zs/logs/volume": self._volume,
         }
@@ -73,6 +89,29 @@ class LogsApi:
         query = await self._query(request.query_params)
         page = await self._logs.find(query)
         return await build_in_thread(partial(_page_response, page))
+
+    async def _context(self, request: Request) -> Response:
+        params = request.query_params
+        service, lines, duplicate = (
+            get_param(params, name) for name in ("service", "lines", "duplicate")
+        )
+        if service is None:
+            raise InvalidQueryError("parameter 'service' is required")
+        context = await find_context(
+            self._logs,
+            service[1],
+            _log_id(params.get("id", "")),
+            parse_int(*lines, 1, MAX_CONTEXT_LINES)
+            if lines
+            else _DEFAULT_CONTEXT_LINES,
+            parse_int(*duplicate, 0, MAX_SIMULTANEOUS) if duplicate else 0,
+        )
+        if context is None:
+            raise TraceNotFoundError(
+                "log record not found: it has expired or was deleted, or more than "
+                f"{MAX_SIMULTANEOUS:,} records of its service have the same timestamp"
+            )
+        return await build_in_thread(partial(_context_response, context))
 
     async def _volume(self, request: Request) -> Response:
         params = request.query_params
@@ -118,10 +157,13 @@ def log_query(params: QueryParams, now_ns: int) -> LogQuery:
         get_param(params, name)
         for name in ("traceId", "spanId", "severity", "attributes", "limit")
     )
+    logger = get_param(params, "logger")
     query = LogQuery(
         service=params.get("service") or None,
         severity_min=_severity(*severity) if severity else 0,
         words=_words(get_param(params, "words")),
+        excluded_words=_words(get_param(params, "exclude")),
+        logger=logger[1] if logger else "",
         tags=check_tags(parse_tag_map(*tags) if tags else ()),
         trace_id=parse_trace(*trace) if trace else b"",
         span_id=parse_span_id(*span) if span else b"",
@@ -182,6 +224,26 @@ def _page_token(param: tuple[str, str] | None) -> tuple[int, int] | None:
     return int(token[1]), int(token[2])
 
 
+def _log_id(text: str) -> LogId:
+    parts = _ID.fullmatch(text)
+    if parts is None or int(parts[1]) > END_OF_TIME_NS:
+        raise InvalidQueryError(
+            f"parameter 'id' must be the id of a log record, got {text[:80]!r}"
+        )
+    return LogId(int(parts[1]), bytes.fromhex(parts[2]))
+
+
+def _context_response(context: LogContext) -> Response:
+    return lazy_response(
+        {
+            "before": map(log_json, context.before),
+            "log": log_json(context.log),
+            "after": map(log_json, context.after),
+            **({"partial": True} if context.is_partial else {}),
+        }
+    )
+
+
 def _page_response(page: LogPage) -> Response:
     content = Logs(logs=[])
     if page.after is not None:
@@ -197,11 +259,16 @@ def log_json(stored: StoredLog) -> dict[str, object]:
     record = replace(stored.record, trace_id=reading.trace_id, span_id=reading.span_id)
     has_level = record.severity_text or severity_name(record.severity)
     level = "" if has_level else severity_name(reading.severity)
+    time_ns, digest = log_id(stored)
     return {
+        "id": f"{time_ns}-{digest.hex()}",
         "service": origin.service_name,
         **log_record_to_json(record),
         **({"message": text} if (text := fill_template(record)) else {}),
         **({"level": level} if level else {}),
+        "effectiveSeverity": reading.severity,
+        **({"logger": reading.logger} if reading.logger else {}),
+        **({"fields": fields} if (fields := field_values(record)) else {}),
         "resource": {"attributes": attributes_to_json(origin.resource.attributes)},
         "scope": {
             "name": origin.scope.name,

@@ -83,12 +83,16 @@ class TracesData(TypedDict):
 
 
 class Log(Attributed):
+    id: str
     service: str
     timeUnixNano: str
     observedTimeUnixNano: str
     severityNumber: int
     severityText: NotRequired[str]
     level: NotRequired[str]
+    effectiveSeverity: int
+    logger: NotRequired[str]
+    fields: NotRequired[dict[str, str]]
     body: AnyValue
     message: NotRequired[str]
     eventName: NotRequired[str]

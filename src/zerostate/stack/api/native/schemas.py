@@ -160,6 +160,13 @@ class Logs(Paginated):
     logs: list[Annotated[dict[str, object], Log]]
 
 
+class SurroundingLogs(TypedDict):
+    before: list[Annotated[dict[str, object], Log]]
+    log: Annotated[dict[str, object], Log]
+    after: list[Annotated[dict[str, object], Log]]
+    partial: NotRequired[bool]
+
+
 class LogVolume(TypedDict):
     startTimeUnixNano: str
     stepNanos: int

@@ -61,6 +61,7 @@ from zerostate.stack.store.model.logs import (
     LogVolume,
     StoredLog,
     environment_tags,
+    resource_members,
 )
 from zerostate.stack.store.model.records import Accepted, SpanOrigin
 from zerostate.stack.store.queries.expressions import call
@@ -338,6 +339,8 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
         terms.append(exp.Var(this=log_fields.SPAN_ID).eq(query.span_id.hex()))
     if query.logger:
         terms.append(exp.Var(this=log_fields.LOGGER).eq(query.logger))
+    if query.resource:
+        terms += _resource_terms(query.resource)
     if query.has_exception:
         values = (f"LogAttributes['{key}'] != ''" for key in EXCEPTION_KEYS)
         terms.append(exp.or_(*values, dialect="clickhouse"))
@@ -352,6 +355,14 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
     if environments := environment_tags(query):
         terms.append(_has_attribute(environments))
     return exp.and_(*terms).sql("clickhouse")
+
+
+def _resource_terms(resource: Resource) -> list[exp.Expr]:
+    """Compare each attribute, because Collectors write the keys of a map in any order."""
+    column, members = exp.column("ResourceAttributes"), resource_members(resource)
+    tags = (TagCondition.from_value(*each) for each in sorted(members))
+    size = call("length", call("arrayDistinct", call("mapKeys", column.copy())))
+    return [size.eq(len(members)), *(map_matches(column.copy(), tag) for tag in tags)]
 
 
 def _has_attribute(alternatives: Sequence[TagCondition]) -> exp.Expr:

@@ -3,7 +3,9 @@
 from dataclasses import InitVar, dataclass, field
 from typing import Protocol, TypeAlias
 
+from zerostate.stack.otlp import Resource
 from zerostate.stack.otlp.log_model import LogRecord
+from zerostate.stack.store.model.attribute_text import attribute_text
 from zerostate.stack.store.model.log_reading import reading_of, stated_by
 from zerostate.stack.store.model.records import (
     DEFAULT_SEARCH_TRACES,
@@ -50,6 +52,8 @@ class LogQuery:
         excluded_words: Substrings that it must not contain, likewise.
         logger: The name of the logger; empty disables the filter.
         tags: Conditions on record, resource or scope attributes, or on nested fields.
+        resource: A resource of a stored record. A match has the same attributes, in any
+            order. None disables the filter.
         environment: The deployment environment; empty disables the filter.
         has_exception: Require ``exception.type`` or ``exception.message`` in the record.
         exception_text: A substring that one of these must contain, case-insensitive.
@@ -69,6 +73,7 @@ class LogQuery:
     excluded_words: tuple[str, ...] = ()
     logger: str = ""
     tags: tuple[TagCondition, ...] = ()
+    resource: Resource | None = None
     environment: str = ""
     has_exception: bool = False
     exception_text: str = ""
@@ -80,6 +85,11 @@ class LogQuery:
     after: tuple[int, int] | None = None
     oldest_first: bool = False
     timeout_s: float = DEFAULT_TIMEOUT_S
+
+
+def resource_members(resource: Resource) -> frozenset[tuple[str, str]]:
+    """Return what identifies a process: its attributes as text, which every store keeps."""
+    return frozenset((key, attribute_text(value)) for key, value in resource.attributes)
 
 
 def environment_tags(query: LogQuery) -> list[TagCondition]:

@@ -9,7 +9,9 @@ from kit.stack.client import AppClient
 from kit.stack.logs import log_request, text_record
 from kit.stack.spans import batch, of_service, span
 from kit.stack.temp_store import open_store
+from kit.stack.tokens import tokens_of
 from zerostate.stack.api.native.logs import LogsApi
+from zerostate.stack.ui import AccessGuard
 from zerostate.testing import FakeClock
 from zerostate.units import NS_PER_S
 
@@ -41,6 +43,9 @@ def bodies(response) -> list[str]:
     [
         ("", 8),
         ("words=%22card 1%22 DECLINED", 1),
+        ("exclude=%22CARD 1%22 2", 6),
+        ("words=-1", 0),
+        ("logger=none", 0),
         ("severity=error", 1),
         ("severity=13", 5),
         ("service=none", 0),
@@ -104,3 +109,62 @@ def test_level_of_json_body_is_returned_beside_the_unchanged_record():
 
     [record] = response.json()["logs"]
     assert (record["level"], record["severityNumber"]) == ("ERROR", 0)
+
+
+def test_volume_applies_logger_and_exclusion(client):
+    def total(query):
+        counts = client.get(f"/api/zs/logs/volume?since=60s&{query}").json()["counts"]
+        return sum(map(sum, counts.values()))
+
+    assert [total(query) for query in ("exclude=1+2", "logger=x")] == [6, 0]
+
+
+def test_record_has_its_logger_severity_and_fields():
+    store = open_store(batch(of_service("shop", span(1, 1))))
+    body = '{"logger": "db", "a": {"n": 1e3, "list": [1]}, "odd": "\\ud800"}'
+    record = text_record(body, NOW_NS - 1, severity_text="Critical")
+    asyncio.run(store.logs.write_protobuf(log_request(record, scope="shipper")))
+    routes = LogsApi(store.logs, store.reader, FakeClock(wall_ns=NOW_NS)).routes()
+
+    response = AppClient(Starlette(routes=routes)).get("/api/zs/logs?logger=db")
+
+    [log] = response.json()["logs"]
+    assert (log["logger"], log["effectiveSeverity"]) == ("db", 21)
+    assert log["fields"] == {"logger": "db", "a.n": "1e3"}
+
+
+def test_context_returns_the_neighbours_of_a_search_result(client):
+    [log] = client.get("/api/zs/logs?words=4").json()["logs"]
+
+    url = f"/api/zs/logs/context?service=shop&id={log['id']}&lines=1"
+    context = client.get(url).json()
+
+    assert context["log"] == log
+    neighbours = [each["body"] for each in context["before"] + context["after"]]
+    assert neighbours == [{"stringValue": f"card {n} declined"} for n in (5, 3)]
+
+
+@pytest.mark.parametrize(
+    ("query", "status"),
+    [
+        (f"service=shop&id=5-{'0' * 16}", 404),
+        (f"id=5-{'0' * 16}", 400),
+        ("service=shop&id=5", 400),
+        (f"service=shop&id={'9' * 20}-{'0' * 16}", 400),
+        (f"service=shop&id=5-{'0' * 16}&lines=201", 400),
+    ],
+)
+def test_context_of_unknown_or_invalid_record_is_rejected(client, query, status):
+    assert client.get(f"/api/zs/logs/context?{query}").status_code == status
+
+
+@pytest.mark.parametrize(("permission", "status"), [("read", 400), ("write", 403)])
+def test_context_needs_the_read_permission(permission, status):
+    store = open_store(batch(of_service("shop", span(1, 1))))
+    app = Starlette(routes=LogsApi(store.logs, store.reader).routes())
+    guard = AccessGuard(app, host="127.0.0.1", tokens=tokens_of("s", permission))
+
+    headers = {"Authorization": "Bearer s"}
+    response = AppClient(guard).get("/api/zs/logs/context", headers=headers)
+
+    assert response.status_code == status

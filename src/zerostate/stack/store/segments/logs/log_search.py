@@ -26,11 +26,13 @@ from zerostate.stack.store.model.logs import (
     LogQuery,
     StoredLog,
     environment_tags,
+    resource_members,
 )
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.queries.expressions import call
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.columns import attribute_key
+from zerostate.stack.store.segments.format.json_text import member_text
 from zerostate.stack.store.segments.format.log_table import lacks_readings
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.logs.log_columns import (
@@ -122,6 +124,10 @@ class LogConditions:
         """Groups of alternatives."""
         if self._environments:
             self._filters.append(list(map(TagFilter, self._environments)))
+        attributes = query.resource.attributes if query.resource else ()
+        self._resource_texts = [member_text(*each) for each in attributes]
+        """Substrings of the stored resource."""
+        self._resource = resource_members(query.resource) if query.resource else None
         self._trace = trace_fingerprints([query.trace_id] if query.trace_id else [])
 
     def may_match(self, segment: Segment) -> bool:
@@ -132,6 +138,7 @@ class LogConditions:
             and segment.first_start_ns <= query.end_ns
             and (not is_read or bool(segment.may_contain_traces(self._trace).all()))
             and self._may_match_service_and_severity(segment, is_read=is_read)
+            and self._may_match_resource(segment)
             and (not query.has_exception or _may_have_exception(segment))
             and all(any(t.may_occur(segment) for t in each) for each in self._filters)
         )
@@ -145,6 +152,12 @@ class LogConditions:
                 inspect_bodies(engine, segment, deadline_s)
         candidates = list(filter(self.may_match, segments))
         return groups_with_columns(engine, candidates, deadline_s)
+
+    def _may_match_resource(self, segment: Segment) -> bool:
+        listing, texts = segment.labels.resources, self._resource_texts
+        return not (texts and listing.is_complete) or any(
+            all(text in resource for text in texts) for resource in listing.values
+        )
 
     def _may_match_service_and_severity(
         self, segment: Segment, *, is_read: bool
@@ -173,6 +186,7 @@ class LogConditions:
                 terms.append(exp.paren(column).eq(raw))
         if query.logger:
             terms.append(_has_logger(query.logger))
+        terms += map(_resource_has, self._resource_texts)
         if query.has_exception:
             terms.append(_has_exception(segments))
         if query.exception_text:
@@ -188,6 +202,9 @@ class LogConditions:
         return exp.and_(*terms)
 
     def matches_attributes(self, log: StoredLog) -> bool:
+        resource = self._resource
+        if resource is not None and resource != resource_members(log.origin.resource):
+            return False
         in_environment = not self._environments or any(
             _has_attribute(log, tag) for tag in self._environments
         )
@@ -200,6 +217,12 @@ class LogConditions:
 def _has_attribute(log: StoredLog, tag: TagCondition) -> bool:
     owners = log.record, log.origin.resource, log.origin.scope
     return any(tag.accepts_any(owner.attributes) for owner in owners)
+
+
+def _resource_has(member: str) -> exp.Expr:
+    # Without its delimiter, the process id 1 would also match 12.
+    texts = (exp.convert(member + delimiter) for delimiter in ",}")
+    return exp.or_(*(call("contains", exp.column("resource"), text) for text in texts))
 
 
 def _has_logger(name: str) -> exp.Expr:
