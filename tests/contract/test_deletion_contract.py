@@ -134,6 +134,22 @@ def test_log_deletion_removes_exactly_the_previewed_records(with_stores, tmp_pat
     with_stores(scenario)
 
 
+@on("durable", "clickhouse")
+def test_erase_counts_each_removed_log_record_once(with_stores):
+    async def scenario(store):
+        traced = (text_record(text, T0_NS, trace_id=trace_id(1)) for text in "ab")
+        others = (text_record(text, T0_NS) for text in ("a", "a", "a kept"))
+        await store.log_writer.write_protobuf(log_request(*traced, *others))
+        query = LogQuery(words=("a",), excluded_words=("kept",))
+        matches = await store.eraser.find_logs(query, 100)
+        deletion = Deletion(KeySet([trace_id(1)]), KeySet(matches.counts))
+        await store.eraser.locate(deletion)
+
+        assert [await store.eraser.erase(deletion) for _ in "12"] == [4, 0]
+
+    with_stores(scenario)
+
+
 @on(slow=["durable", "clickhouse"])
 def test_deletion_exceeds_search_limits_and_time_ranges(with_stores, tmp_path):
     async def scenario(store):

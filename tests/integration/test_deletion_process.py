@@ -50,7 +50,8 @@ def test_deleted_data_is_in_no_file_or_response_and_stays_deleted(tmp_path, caps
         for command in (["trace", "delete", QUERY], ["logs", "--delete", MARKER]):
             assert main([*command, "--yes", "--json", "--url", url]) == 0
         results = map(json.loads, capsys.readouterr().out.splitlines())
-        assert [result["deleted"] for result in results] == [2, 1]
+        counts = [(result["deleted"], result["deletedLogs"]) for result in results]
+        assert counts == [(2, 1), (1, 1)]
         assert MARKER not in httpx.get(f"{url}/metrics", timeout=60).text
         assert files_with(tmp_path) == []
         stack.kill()

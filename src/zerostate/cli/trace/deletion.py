@@ -66,7 +66,8 @@ def delete(  # the command's options
 
     A filter of None is not set. The stack rejects empty ones, such as unset variables.
     """
-    deleted, ids, code = 0, [], EXIT_OK
+    deleted, code = 0, EXIT_OK
+    statuses: list[DeletionStatus] = []
     extra = f", and {_HISTORY}" if erases_history else ""
     with json_errors(as_json=as_json):
         if not (is_confirmed or is_dry_run or sys.stdin.isatty()):
@@ -92,19 +93,28 @@ def delete(  # the command's options
             if erases_history:  # Earlier releases reject the field.
                 body["history"] = True
             status = asyncio.run(_delete(url, body))
+            count = status.get("deletedLogs", count) if signal == "logs" else count
             deleted, unsearched = deleted + count, status["unsearched"]
-            ids.append(status["id"])
+            statuses.append(status)
             if not as_json:
-                print_text(
-                    [f"deleted {_amount(signal, count)}{extra} ({status['id']})"]
-                )
+                amount = _deleted_amount(signal, count, status)
+                print_text([f"deleted {amount}{extra} ({status['id']})"])
             if not preview["truncated"]:
                 break
     print_notes(f"warning: not searched: {file}" for file in unsearched)
     if as_json:
-        result = {"deleted": deleted, "deletions": ids, "unsearched": unsearched}
-        print_json(preview if is_dry_run else result)
+        print_json(preview if is_dry_run else _result(deleted, statuses, unsearched))
     return code or (EXIT_ENVIRONMENT if unsearched else EXIT_OK)
+
+
+def _result(
+    deleted: int, statuses: list[DeletionStatus], unsearched: list[str]
+) -> dict[str, object]:
+    ids = [status["id"] for status in statuses]
+    result = {"deleted": deleted, "deletions": ids, "unsearched": unsearched}
+    if all("deletedLogs" in status for status in statuses):
+        result["deletedLogs"] = sum(status["deletedLogs"] for status in statuses)
+    return result
 
 
 async def _preview(
@@ -175,6 +185,11 @@ def _confirm(signal: Signal, count: int, extra: str) -> bool:
     )
     sys.stderr.flush()
     return sys.stdin.readline().strip().lower() in {"y", "yes"}
+
+
+def _deleted_amount(signal: Signal, count: int, status: DeletionStatus) -> str:
+    logs = status.get("deletedLogs", 0) if signal == "traces" else 0
+    return _amount(signal, count) + (f" and {_amount('logs', logs)}" if logs else "")
 
 
 def _amount(signal: Signal, count: int) -> str:

@@ -45,6 +45,8 @@ class Progress:
         completed: Set once the first pass has ended, or the deletion was abandoned.
         denial: The error for which the deletion was abandoned.
         problem: The reason why the last attempt failed, or an empty string.
+        removed_logs: The number of log records that the first pass removed, if it is known.
+        is_untouched: No attempt can have removed data yet.
     """
 
     intent: Intent
@@ -55,6 +57,8 @@ class Progress:
     failures: int = 0
     retry_ns: int = 0
     denial: DeletionDeniedError | None = None
+    removed_logs: int | None = None
+    is_untouched: bool = False
 
     @property
     def due_ns(self) -> int:
@@ -110,7 +114,7 @@ class Deleter:
         """
         await asyncio.to_thread(intent.save, self._directory)
         progress = self.progress[intent.id] = Progress(
-            intent, on_completed=on_completed
+            intent, on_completed=on_completed, is_untouched=True
         )
         self._update_tombstones()
         self._submitted.set()
@@ -178,7 +182,12 @@ class Deleter:
                 replace(intent, deletion=located).save, self._directory
             )
             intent.deletion = located
-        await self._eraser.erase(intent.deletion)
+        progress = self.progress[intent.id]
+        # A repeat cannot count what an interrupted attempt has removed.
+        is_first, progress.is_untouched = progress.is_untouched, False
+        removed_logs = await self._eraser.erase(intent.deletion)
+        if is_first:
+            progress.removed_logs = removed_logs
 
     async def _finish_pass(self, intent: Intent) -> None:
         if intent.passes + 1 >= len(PASSES_S):

@@ -256,6 +256,7 @@ export interface DeletionPreview {
 export interface DeletionStatus {
   id: string;
   complete: boolean;
+  deletedLogs?: number;
   problem: string;
   unsearched: string[];
 }

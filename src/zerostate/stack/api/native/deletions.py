@@ -244,14 +244,15 @@ class DeletionsApi:
                 f"remain: {progress.denial}"
             )
         is_complete = progress.completed.is_set()
-        return json_response(
-            DeletionStatus(
-                id=progress.intent.id,
-                complete=is_complete,
-                problem="" if is_complete else progress.problem,
-                unsearched=self._unsearched_files(),
-            )
+        status = DeletionStatus(
+            id=progress.intent.id,
+            complete=is_complete,
+            problem="" if is_complete else progress.problem,
+            unsearched=self._unsearched_files(),
         )
+        if progress.removed_logs is not None:
+            status["deletedLogs"] = progress.removed_logs
+        return json_response(status)
 
 
 def _timeout() -> QueryDeadlineError:

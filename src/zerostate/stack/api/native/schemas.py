@@ -428,5 +428,6 @@ class DeletionPreview(TypedDict):
 class DeletionStatus(TypedDict):
     id: str
     complete: bool
+    deletedLogs: NotRequired[int]
     problem: str
     unsearched: list[str]

@@ -113,9 +113,10 @@ class Eraser(Protocol):
         The caller MUST persist them before `erase`, after which they cannot be found.
         """
 
-    async def erase(self, deletion: Deletion) -> None:
+    async def erase(self, deletion: Deletion) -> int:
         """Remove the data from all results and files. Idempotent; not for concurrent use.
 
+        Returns the number of log records that this call removed, including those of traces.
         After an error or a crash, any part of the data may remain until the next call.
 
         Raises:

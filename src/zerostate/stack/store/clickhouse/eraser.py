@@ -116,10 +116,10 @@ class ClickHouseEraser:
             # The server is unreachable or too old to tell; `erase` will find out.
             return
 
-    async def erase(self, deletion: Deletion) -> None:
+    async def erase(self, deletion: Deletion) -> int:
         self._cancelled = Event()
         try:
-            await asyncio.to_thread(self._erase, deletion)
+            return await asyncio.to_thread(self._erase, deletion)
         except AccessDeniedError as error:
             raise DeletionDeniedError(f"{_REQUIREMENTS}: {error}") from error
         finally:
@@ -181,15 +181,17 @@ class ClickHouseEraser:
             )
         )
 
-    def _erase(self, deletion: Deletion) -> None:
+    def _erase(self, deletion: Deletion) -> int:
         ids = [key.hex() for key in deletion.traces]
         for table in (TRACES, TRACE_TIMES, LINKS):
             self._delete(table, "TraceId", ids)
-        self._delete(LOGS, log_fields.TRACE_ID, ids)
+        removed_logs = self._delete(LOGS, log_fields.TRACE_ID, ids)
         if deletion.logs:
             minutes = around((deletion.logs.times_ns() // MINUTE_NS).tolist())
             keys = [key.hex() for key in deletion.logs]
-            self._delete(LOGS, self._log_key(), keys, started_in(minutes))
+            removed_logs += self._delete(
+                LOGS, self._log_key(), keys, started_in(minutes)
+            )
         for metric_type in metric_schema.COLUMNS:
             self._delete_exemplars(metric_schema.table_name(metric_type), ids)
         self._views.inspect()
@@ -197,17 +199,20 @@ class ClickHouseEraser:
             for day in sorted({minute // _DAY_MINUTES for minute in deletion.minutes}):
                 self._prune_listings(day)
             self._rebuild_rollups(sorted(deletion.minutes))
+        return removed_logs
 
     def _delete(
         self, table: str, key: str, values: Sequence[object], where: str = "true"
-    ) -> None:
-        """Delete the rows whose `key` expression is among `values`."""
-        if values and self._columns(table):
-            source = f"{self._schema.table(table)} WHERE {where}"
-            if remaining := self._remaining(table, key, source, values):
-                self._mutations(table).delete(
-                    [f"{where} AND {key} IN {batch}" for batch in _batches(remaining)]
-                )
+    ) -> int:
+        """Delete the rows whose `key` expression is among `values`; return their number."""
+        if not (values and self._columns(table)):
+            return 0
+        source = f"{self._schema.table(table)} WHERE {where}"
+        if remaining := self._remaining(table, key, source, values):
+            self._mutations(table).delete(
+                [f"{where} AND {key} IN {batch}" for batch in _batches(remaining)]
+            )
+        return sum(remaining.values())
 
     def _delete_exemplars(self, table: str, ids: Sequence[str]) -> None:
         """Replace data points with copies that lack the exemplars of the traces `ids`.
@@ -242,22 +247,25 @@ class ClickHouseEraser:
 
     def _remaining(
         self, table: str, key: str, source: str, values: Sequence[object]
-    ) -> list[object]:
+    ) -> dict[object, int]:
         """Like `_stored`, after the mutations that an earlier attempt may have left running."""
         stored = self._stored(key, source, values)
         if stored and self._mutations(table).wait():
-            return self._stored(key, source, stored)
+            return self._stored(key, source, list(stored))
         return stored
 
-    def _stored(self, key: str, source: str, values: Sequence[object]) -> list[object]:
-        """Return those `values` that `key` has in `source`, a table with a condition."""
-        return [
-            value
+    def _stored(
+        self, key: str, source: str, values: Sequence[object]
+    ) -> dict[object, int]:
+        """Count the rows by those `values` that `key` has in `source`, a table with a condition."""
+        return {
+            value: count
             for batch in _batches(values)
-            for (value,) in self._rows(
-                f"SELECT DISTINCT {key} FROM {source} AND {key} IN {batch}"
+            for value, count in self._rows(
+                f"SELECT {key} AS deleted_key, count() FROM {source} "
+                f"AND {key} IN {batch} GROUP BY deleted_key"
             )
-        ]
+        }
 
     def _prune_listings(self, day: int) -> None:
         """Delete the span names and attribute keys that no span of `day` has any more."""

@@ -86,15 +86,16 @@ class SegmentEraser:
             await store.flush()
         return frozenset()
 
-    async def erase(self, deletion: Deletion) -> None:
+    async def erase(self, deletion: Deletion) -> int:
         traces, logs, metrics = deletion.traces, self._logs.store, self._metrics.store
+        removed_logs = 0
         if traces:
             await _edit(self._spans, _row_removal(deletion))
         if logs:
             if traces:
                 # The traces that fields name are only known once those have been read.
                 await _edit(logs, _Edit(lacks_readings, with_readings))
-            await _edit(logs, _row_removal(deletion))
+            removed_logs = await _edit(logs, _row_removal(deletion))
         if traces and metrics:
             await _edit(
                 metrics,
@@ -103,6 +104,7 @@ class SegmentEraser:
                     partial(_without_exemplars, traces),
                 ),
             )
+        return removed_logs
 
     def unsearched_files(self) -> list[str]:
         files = [
@@ -126,10 +128,20 @@ class SegmentEraser:
         return list(filter(None, (self._spans, self._logs.store, self._metrics.store)))
 
 
-async def _edit(store: SegmentStore, edit: _Edit) -> None:
+async def _edit(store: SegmentStore, edit: _Edit) -> int:
+    """Edit all segments, and return the number of removed rows."""
+    removed = 0
+
+    def apply(table: pa.Table) -> pa.Table:
+        nonlocal removed
+        remaining = edit.apply(table)
+        removed += len(table) - len(remaining)
+        return remaining
+
+    counted = _Edit(edit.may_apply, apply)
     # Compaction may move rows to a new segment between two jobs.
     checked: set[int] = set()
-    while await store.run(partial(_edit_next, store, edit, checked)):
+    while await store.run(partial(_edit_next, store, counted, checked)):
         pass
     obsolete = await store.run(store.compactor.obsolete)
     deadline_s = monotonic() + _READER_WAIT_S
@@ -140,6 +152,7 @@ async def _edit(store: SegmentStore, edit: _Edit) -> None:
                 "backup or another program reads them, or their replacement is damaged"
             )
         await asyncio.sleep(_POLL_INTERVAL_S)
+    return removed
 
 
 def _edit_next(store: SegmentStore, edit: _Edit, checked: set[int]) -> bool:
