@@ -47,6 +47,12 @@ def test_deleted_data_is_in_no_file_or_response_and_stays_deleted(tmp_path, caps
     with StackProcess(data, env=env) as stack:
         url = stack.ready["ui"]
         assert MARKER in httpx.get(f"{url}/metrics", timeout=60).text
+        for narrowed in (["--exclude", MARKER], ["--logger", "other"]):
+            assert (
+                main(["logs", "--delete", MARKER, *narrowed, "--yes", "--url", url])
+                == 0
+            )
+            assert capsys.readouterr().out == "no matching log records\n"
         for command in (["trace", "delete", QUERY], ["logs", "--delete", MARKER]):
             assert main([*command, "--yes", "--json", "--url", url]) == 0
         results = map(json.loads, capsys.readouterr().out.splitlines())

@@ -60,6 +60,8 @@ class RunTools:
         words: str = "",
         since: str = "",
         *,
+        exclude: str = "",
+        logger: str = "",
         severity: str = "",
         trace_id: str = "",
         service: str = "",
@@ -71,6 +73,7 @@ class RunTools:
 
         Each line has the time, severity, service, trace id prefix and message.
         words: all must occur, in any case; a phrase in double quotes counts as one.
+        exclude: like words, but none may occur. logger: its exact name, or empty for all.
         since: lookback period, such as 15m or 7d. Default: 1h, or no limit with trace_id.
         severity: minimum level: debug, info, warn or error.
         trace_id: trace id or unique prefix. service, environment: empty for all.
@@ -79,6 +82,7 @@ class RunTools:
         """
         limit = min(max(limit, 1), MAX_RECORDS)
         filters = {"words": words, "since": since, "severity": severity}
+        filters |= {"exclude": exclude, "logger": logger}
         filters |= {"service": service, "environment": environment, "limit": str(limit)}
         async with self._stack() as query:
             if trace_id:

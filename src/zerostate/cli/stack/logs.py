@@ -11,8 +11,9 @@ from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.query import open_query
 from zerostate.cli.responses import check_response
 from zerostate.cli.stack.gaps import view_gaps
+from zerostate.cli.stack.log_context import fetch_contexts, marked_lines, merge_contexts
 from zerostate.cli.text import columns, display_name
-from zerostate.stack.api.native.schemas import Logs
+from zerostate.stack.api.native.schemas import Logs, SurroundingLogs
 from zerostate.trace_analysis.gaps.kinds import GapKind
 from zerostate.units import NS_PER_S
 
@@ -23,7 +24,9 @@ _ERROR: Final = 17
 _SEVERITIES: Final = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
 
 
-async def show_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
+async def show_logs(
+    params: Mapping[str, str], *, url: str, as_json: bool, context_lines: int = 0
+) -> int:
     async with open_query(url) as query:
         raw = await query.request("/api/zs/logs", params)
         response = check_response(Logs, raw, "a list of logs")
@@ -31,8 +34,11 @@ async def show_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> in
         gaps = (
             [] if records or as_json else await view_gaps(query, params, GapKind.LOGS)
         )
+        contexts = (
+            await fetch_contexts(query, records, context_lines) if context_lines else []
+        )
     if as_json:
-        print_json(response)
+        print_json({**response, "contexts": contexts} if context_lines else response)
         return EXIT_OK
     if gaps:
         print_notes(["no matching log records", *gaps])
@@ -41,7 +47,9 @@ async def show_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> in
         print_notes(
             ["if logs are being dropped, the stack reports it in its own output"]
         )
-    print_lines(lines_of(records))
+    print_lines(_context_lines(contexts) if contexts else lines_of(records))
+    if any(context.get("partial") for context in contexts):
+        print_notes(["some surrounding records could not be read"])
     if response.get("partial") and not query.warning:
         print_notes(["the search timed out; matching records may be missing"])
     if "nextPageToken" in response:
@@ -51,12 +59,20 @@ async def show_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> in
     return EXIT_OK
 
 
+def _context_lines(contexts: Sequence[SurroundingLogs]) -> Iterator[tuple[str, bool]]:
+    runs = merge_contexts(contexts)
+    # One table keeps the columns of all runs aligned.
+    records = [record for run in runs for record in run.records]
+    return marked_lines(runs, lines_of(records[::-1]))
+
+
 def lines_of(records: Sequence[Mapping[str, object]]) -> Iterator[tuple[str, bool]]:
     """Yield ``(line, is_error)`` for each record, oldest first."""
     rows = [_row(record) for record in reversed(records)]
     lines = columns(rows) if rows else ()
     for record, line in zip(reversed(records), lines, strict=True):
-        severity = record.get("severityNumber")
+        # Earlier releases send only the record's own number, and the level of its body.
+        severity = record.get("effectiveSeverity", record.get("severityNumber"))
         is_error = isinstance(severity, int) and severity >= _ERROR
         yield line, is_error or record.get("level") in ("ERROR", "FATAL")
 

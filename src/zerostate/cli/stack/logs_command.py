@@ -28,6 +28,9 @@ def logs(
         list[str] | None, argument("WORDS", "Words to search for (case-insensitive).")
     ] = None,
     *,
+    exclude: Annotated[
+        list[str] | None, option("WORD", "Omit records with this word; repeatable.")
+    ] = None,
     since: Annotated[
         str,
         option(
@@ -37,6 +40,7 @@ def logs(
         ),
     ] = "",
     service: Annotated[str, option("NAME", "Filter by service.")] = "",
+    logger: Annotated[str, option("NAME", "Filter by logger.")] = "",
     severity: Annotated[
         str, option("LEVEL", "Minimum severity: debug, info, warn or error.")
     ] = "",
@@ -47,6 +51,15 @@ def logs(
     limit: Annotated[
         int, option("N", "Maximum number of records.", min=1, max=1000)
     ] = 100,
+    context_lines: Annotated[
+        int,
+        option(
+            "--context -C N",
+            "Also print N records of the same process before and after each match.",
+            min=0,
+            max=200,
+        ),
+    ] = 0,
     follow: Annotated[
         bool,
         option(
@@ -78,16 +91,20 @@ def logs(
         tags = tag_map(tuple(tag or ()))
         if is_deletion and (follow or is_given("limit")):
             raise ConfigError("--delete cannot be combined with --follow or --limit")
-        if is_deletion and not all(word.strip('" ') for word in words or ()):
-            raise ConfigError("WORDS: an empty word would match every record")
-        for name in ("since", "service", "severity", "trace"):
+        if context_lines and (is_deletion or follow):
+            raise ConfigError("--context cannot be combined with --delete or --follow")
+        for name, given in (("WORDS", words), ("--exclude", exclude)):
+            if is_deletion and not all(word.strip('" ') for word in given or ()):
+                raise ConfigError(f"{name}: an empty word would match every record")
+        for name in ("since", "service", "logger", "severity", "trace"):
             if is_deletion and is_given(name) and not context.params[name]:
                 raise ConfigError(f"--{name}: an empty value would match every record")
         if not is_deletion and (yes or dry_run or history):
             raise ConfigError("--history, --yes and --dry-run require --delete")
-    phrases = (f'"{word.replace(chr(34), chr(32))}"' for word in words or ())
     filters = {
-        "words": " ".join(phrases),
+        "words": _phrases(words),
+        "exclude": _phrases(exclude),
+        "logger": logger,
         "since": since,
         "service": service,
         "severity": severity,
@@ -106,9 +123,14 @@ def logs(
             sample_lines=lambda sample: (line for line, _ in lines_of(sample)),
             as_json=as_json,
         )
+    params["limit"] = str(limit)
     return run_async(
-        (follow_logs if follow else show_logs)(
-            params | {"limit": str(limit)}, url=url, as_json=as_json
-        ),
+        follow_logs(params, url=url, as_json=as_json)
+        if follow
+        else show_logs(params, url=url, as_json=as_json, context_lines=context_lines),
         as_json=as_json,
     )
+
+
+def _phrases(words: list[str] | None) -> str:
+    return " ".join(f'"{word.replace(chr(34), chr(32))}"' for word in words or ())

@@ -47,6 +47,8 @@ def test_diff_runs_does_not_read_a_pipe_such_as_the_standard_input(tmp_path):
         ({"environment": "prod"}, ["card declined", "card accepted"]),
         ({"environment": "prod", "limit": 1}, ["raise limit.", "card accepted"]),
         ({"trace_id": trace_id(3).hex()}, ["cart emptied"]),
+        ({"exclude": "declined cart"}, ["card accepted"]),
+        ({"logger": "other"}, ["no matching log records"]),
         ({"service": "bank"}, ["no matching log records"]),
     ],
 )

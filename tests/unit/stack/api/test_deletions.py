@@ -164,6 +164,9 @@ def test_command_without_a_terminal_requires_yes(run_command):
     ("arguments", "message"),
     [
         (["--delete", "a", "--service", ""], "--service: an empty value"),
+        (["--delete", "a", "--logger", ""], "--logger: an empty value"),
+        (["--delete", "a", "--exclude", ""], "--exclude: an empty word"),
+        (["--delete", "a", "-C", "1"], "--context cannot be combined"),
         (["--delete", "", "--service", "a"], "an empty word"),
         (["--delete", "a", "--limit", "100"], "cannot be combined"),
         (["--delete", "--tag", "a=1", "--tag", "a=2"], "only one --tag"),
