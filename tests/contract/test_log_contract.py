@@ -473,3 +473,22 @@ def test_each_listed_field_is_a_filter_that_finds_its_record(with_store):
         "m.$i",
     )
     assert with_store(scenario) == dict.fromkeys(keys, True)
+
+
+def test_id_of_a_record_survives_sealing(with_store):
+    def record(time_ns, *keys):
+        result = text_record("line", time_ns)
+        for key in keys:
+            result.attributes.add(key=key).value.string_value = key
+        return log_request(result)
+
+    async def scenario(store):
+        await store.log_writer.write_protobuf(record(1, "c", "b"))
+        await store.log_writer.write_protobuf(record(2, "b", "a", "c"))
+        [log] = (await store.logs.find(LogQuery(limit=1))).logs
+        if isinstance(store, DurableStore):
+            await store.logs.store.flush()
+        context = await find_context(store.logs, "shop", log_id(log), 5)
+        return [each.record.time_ns for each in (*context.before, context.log)]
+
+    assert with_store(scenario) == [1, 2]
