@@ -1,5 +1,6 @@
 """Browser tests of log search and log-to-trace navigation."""
 
+import json
 import re
 import time
 
@@ -70,3 +71,73 @@ def test_chart_follows_a_change_of_the_system_theme(page: Page, ui: str) -> None
     light = marker.evaluate("marker => getComputedStyle(marker).borderTopColor")
     page.emulate_media(color_scheme="dark")
     expect(marker).not_to_have_css("border-top-color", light)
+
+
+@pytest.fixture
+def own_stack(tmp_path):
+    with StackProcess(tmp_path) as stack:
+        yield stack
+
+
+def test_records_are_filtered_by_their_values_and_shown_in_context(
+    page: Page, phone: Page, own_stack: StackProcess
+) -> None:
+    now_ns = time.time_ns()
+    customer = '<b>"Ann" Lee</b>'
+    order = {
+        "level": "error",
+        "logger": "pay",
+        "msg": "declined",
+        "order": {"by": customer},
+    }
+    texts = ["start -v", "retry", "ping", json.dumps(order), "retry", "done"]
+    records = (text_record(text, now_ns) for text in texts)
+    response = httpx.post(
+        f"{own_stack.ready['otlp_http']}/v1/logs",
+        content=log_request(*records, scope="app", resource={"process.pid": 1})
+        + log_request(text_record("other", now_ns), resource={"process.pid": 2}),
+        headers={"content-type": "application/x-protobuf"},
+    )
+    assert response.status_code == 200
+    page.goto(f"{own_stack.ready['ui']}/logs")
+    lines, box = (
+        page.get_by_test_id("log"),
+        page.get_by_role("searchbox", name="Message"),
+    )
+
+    for text, count in (("-ping -retry", 4), ('"-v"', 1), ("retry", 2)):
+        box.fill(text)
+        box.press("Enter")
+        expect(lines).to_have_count(count)
+        expect(box).to_have_value(text)
+
+    # This is the older of two identical records.
+    lines.last.locator("summary").click()
+    page.get_by_role("button", name="Show surrounding lines").click()
+    context = page.get_by_test_id("log-context").get_by_test_id("log")
+    expect(context.locator(".log-text")).to_have_text(texts)
+    expect(context.nth(1)).to_have_attribute("aria-current", "true")
+
+    box.fill("")
+    box.press("Enter")
+    expect(lines).to_have_count(7)
+    declined = lines.filter(has_text="declined").first
+    expect(declined.locator(".log-logger")).to_have_text("pay")
+    declined.locator("summary").click()
+    page.get_by_role("link", name="Filter by order.by").click()
+    expect(lines).to_have_count(1)
+    declined.locator("summary").click()
+    page.get_by_role("link", name="Filter by this logger").click()
+    expect(page.get_by_role("textbox", name="Logger")).to_have_value("pay")
+    box.fill("-ping")
+    box.press("Enter")
+    expect(page).to_have_url(re.compile(r"exclude=ping&logger=pay&attributes=order"))
+    expect(lines).to_have_count(1)
+
+    phone.goto(page.url)
+    for each in (page, phone):
+        each.get_by_test_id("log").locator("summary").click()
+        each.get_by_role("button", name="Show surrounding lines").click()
+        expect(each.get_by_test_id("log")).to_have_count(7)
+    accessible(page)
+    fits(phone)

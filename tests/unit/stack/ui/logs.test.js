@@ -12,19 +12,19 @@ import {
   readSearch,
   severity,
   validatePairs,
+  withPair,
 } from "./static/logs/params.js";
+import { readWords, wordsText } from "./static/logs/words.js";
 
 test("severity prefers the number and falls back to the text", () => {
-  const label = (severityNumber, severityText) =>
-    Object.values(severity({ severityNumber, severityText })).join(" ");
-  assert.equal(label(9, "Information"), "INFO quiet");
-  assert.equal(label(20), "ERROR error");
-  assert.equal(label(0, "warning"), "WARNING warn");
-  assert.equal(label(0, "notice"), "NOTICE quiet");
-  assert.equal(label(0, "Critical"), "CRITICAL error");
-  assert.equal(label(0), " quiet");
-  assert.equal(severity({ severityNumber: 0, level: "ERROR" }).mark, "error");
-  assert.equal(label(77), " quiet");
+  const label = (severityNumber, severityText, effectiveSeverity) =>
+    Object.values(severity({ severityNumber, severityText, effectiveSeverity })).join(" ");
+  assert.equal(label(9, "Information", 9), "INFO quiet");
+  assert.equal(label(20, undefined, 20), "ERROR error");
+  assert.equal(label(0, "warning", 13), "WARNING warn");
+  assert.equal(label(0, "odd", 0), "ODD quiet");
+  assert.equal(label(0, undefined, 17), "ERROR error");
+  assert.equal(label(77, undefined, 0), " quiet");
 });
 
 test("logSummary returns the first line of a string or an entire structured body", () => {
@@ -60,7 +60,9 @@ test("log search round-trips through the URL", () => {
   assert.equal(logsUrl(search), address);
   assert.deepEqual(apiParams(search), {
     words: '"card declined"',
+    exclude: "",
     service: "",
+    logger: "",
     severity: "error",
     environment: "prod",
     attributes: '{"n":"1"}',
@@ -72,4 +74,29 @@ test("log search round-trips through the URL", () => {
 test("validatePairs rejects different values for one key", () => {
   assert.match(validatePairs("a=1 b=1 a=2"), /^a has several values/);
   assert.equal(validatePairs('a=1 a="1"'), "");
+});
+
+test("a minus sign excludes a word, except in quotes, numbers and long options", () => {
+  const text = 'a-b "-v" -5 -.5 --flag - -ping -/health -"two words" -"404"';
+  const search = readWords(text);
+  assert.deepEqual(search, {
+    words: 'a-b "-v" -5 -.5 --flag -',
+    exclude: 'ping /health "two words" "404"',
+  });
+  assert.equal(wordsText(search), text);
+});
+
+test("wordsText keeps the meaning of a link's words", () => {
+  assert.equal(wordsText({ words: "-v", exclude: "404 --flag" }), '"-v" -"404" -"--flag"');
+});
+
+test("withPair replaces a key's value, and quotes any key and value", () => {
+  for (const value of ['say "hi"', '"', "", "a=b", "C:\\dir\\"]) {
+    const text = withPair('n=1 "a key"=old', "a key", value);
+    assert.deepEqual(readPairs(text), [
+      ["n", "1"],
+      ["a key", value],
+    ]);
+    assert.equal(validatePairs(text), "");
+  }
 });

@@ -9,7 +9,6 @@ import { readableName } from "./static/base/readable_names.js";
 import { stackParts } from "./static/base/stack_frames.js";
 import { listed, readListing } from "./static/errors/listing.js";
 import { OUTSIDE_REQUESTS } from "./static/findings/findings.js";
-import { severity } from "./static/logs/params.js";
 import {
   ENUM_VALUES,
   INTRINSICS,
@@ -79,17 +78,6 @@ test("TraceQL tokens have the same kinds as on the server", () => {
       texts.map((text) => [kind, text]),
     );
     for (const text of texts) assert.equal(isDuration(text), kind === "duration", text);
-  }
-});
-
-test("a log record has the badge of the severity by which it is filtered", () => {
-  for (const { number, text, level } of RULES.severities) {
-    const mark = level >= 17 ? "error" : level >= 13 ? "warn" : "quiet";
-    assert.equal(
-      severity({ severityNumber: number, severityText: text }).mark,
-      mark,
-      `${number} ${text}`,
-    );
   }
 });
 

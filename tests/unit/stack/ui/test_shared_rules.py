@@ -9,14 +9,12 @@ import json
 import re
 from pathlib import Path
 
-import duckdb
 import pytest
 from starlette.datastructures import QueryParams
 
 from zerostate.cli.trace.search import words_to_traceql
 from zerostate.errors import QuerySyntaxError
 from zerostate.stack.api.native import error_groups
-from zerostate.stack.store.model import log_severity
 from zerostate.stack.traceql import parse, parser
 from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS
 from zerostate.stack.traceql.syntax import Field, SpansetExpression
@@ -25,7 +23,6 @@ from zerostate.stack.ui.routes import _VIEWS
 from zerostate.trace_analysis.error_groups.fingerprint import root_cause
 from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.trace_analysis.reading.requests import OUTSIDE_REQUESTS
-from zerostate.trace_analysis.reading.tables.log_conventions import LEVEL_PREFIXES
 from zerostate.trace_analysis.reading.timed_spans import TimedSpan
 from zerostate.trace_analysis.timing.self_time import self_times_ns
 from zerostate.units import format_duration
@@ -73,19 +70,6 @@ def test_traceql_tokens(row):
     *found, _end = tokens(" /* a */ ".join(row["texts"]) + " // b")
 
     assert [(t.kind, t.text) for t in found] == [(row["kind"], t) for t in row["texts"]]
-
-
-def test_log_severities():
-    cases = RULES["severities"]
-    sql = f"SELECT {log_severity.severity_sql('$1', '$2')}"
-
-    with duckdb.connect() as database:
-        for case in cases:
-            row = database.execute(sql, [case["number"], case["text"]]).fetchone()
-            assert row == (case["level"],), case
-    for prefixes in LEVEL_PREFIXES.values():
-        for prefix in prefixes:
-            assert any(case["text"].upper().startswith(prefix) for case in cases)
 
 
 @pytest.mark.parametrize("case", RULES["selfTimes"], ids=lambda case: case["name"])

@@ -32,8 +32,11 @@ export function section(title, content, count) {
   return h("details", { open: true, class: "part" }, head, content);
 }
 
-/** @param {KeyValue[]} attributes */
-export function attributeTable(attributes) {
+/**
+ * @param {KeyValue[]} attributes
+ * @param {(attribute: KeyValue) => Node | false} [action] Renders a control beside a value.
+ */
+export function attributeTable(attributes, action) {
   const sorted = [...attributes].sort((a, b) => (a.key < b.key ? -1 : 1));
   const table = h("table", { class: "attributes" });
   const body = h("tbody");
@@ -46,6 +49,7 @@ export function attributeTable(attributes) {
     const value = h(
       "td",
       { class: `value ${type}` },
+      action?.(kv) ?? false,
       size && h("small", {}, size),
       json ? longText(json, "", MAX_JSON_CHARS) : longText(text),
     );

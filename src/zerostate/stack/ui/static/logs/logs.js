@@ -15,15 +15,19 @@ import { buildUrl, rangePicker } from "../base/timerange.js";
 import { environmentPicker } from "../services/environment.js";
 import { gapNote, getGaps } from "../services/gaps.js";
 import { MIN_FITTED_MIN } from "../services/steps.js";
+import { surroundingLines } from "./context.js";
 import { logPages } from "./rows.js";
 import {
+  NO_FILTERS,
   SEVERITY_OPTIONS,
   apiParams,
   logsUrl,
   readSearch,
   validateKeys,
   validatePairs,
+  withPair,
 } from "./params.js";
+import { readWords, wordsText } from "./words.js";
 
 /** @type {import("../base/keyboard.js").Key[]} */
 export const KEYS = [["Enter", "Expand a log record"]];
@@ -80,11 +84,12 @@ export function show(page) {
 function form(page, search, live) {
   const words = h("input", {
     type: "search",
-    value: search.words,
-    placeholder: 'Keywords or "exact phrase"',
+    value: wordsText(search),
+    placeholder: 'Keywords, "exact phrase" or -excluded',
     "data-search": true,
   });
   const service = h("select", {}, ...options([["", "All services"]], search.service));
+  const logger = h("input", { value: search.logger, autocomplete: "off", spellcheck: "false" });
   const lowest = h("select", {}, ...options(SEVERITY_OPTIONS, search.severity));
   const attributes = h("input", {
     value: search.attributes,
@@ -107,7 +112,8 @@ function form(page, search, live) {
   );
   const draft = () => ({
     ...search,
-    words: words.value,
+    ...readWords(words.value),
+    logger: logger.value.trim(),
     service: service.value,
     severity: lowest.value,
     attributes: attributes.value,
@@ -117,6 +123,7 @@ function form(page, search, live) {
     { class: "log-search", role: "search", "aria-label": "Search logs" },
     field("Message", words),
     field("Service", service),
+    field("Logger", logger),
     field("Severity", lowest),
     field("Attributes", attributes),
     h("button", { type: "submit", class: "primary" }, "Search"),
@@ -253,7 +260,16 @@ function volume(page, search, params) {
  */
 function results(page, search, params, response) {
   if (!response.logs.length) return [emptyState(page, search, response)];
-  return logPages(page, params, response);
+  /** @type {import("./rows.js").Filters} */
+  const filters = {
+    logger: (logger) => logsUrl({ ...search, logger }),
+    field: (key, value) =>
+      logsUrl({ ...search, attributes: withPair(search.attributes, key, value) }),
+  };
+  return logPages(page, params, response, {
+    filters,
+    context: (log, duplicate) => surroundingLines(page, log, duplicate, { filters }),
+  });
 }
 
 /**
@@ -268,17 +284,11 @@ function emptyState(page, search, { partial }) {
       "Search timed out",
       h("p", {}, "Narrow the time range or select a service."),
     );
-  const { words, service, severity, attributes, environment, range } = search;
+  const { range, ...filters } = search;
+  const { service, environment } = filters;
   const gaps = getGaps(page, { ...range, environment }, service, ["logs"]);
-  if (words || service || severity || attributes || environment) {
-    const all = logsUrl({
-      words: "",
-      service: "",
-      severity: "",
-      attributes: "",
-      environment: "",
-      range,
-    });
+  if (Object.values(filters).some(Boolean)) {
+    const all = logsUrl({ ...NO_FILTERS, range });
     const advice = h(
       "p",
       {},

@@ -9,22 +9,39 @@ import { buildUrl, rangeParams, readRange } from "../base/timerange.js";
 /**
  * @typedef {object} LogSearch
  * @property {string} words
+ * @property {string} exclude Words that must not occur.
  * @property {string} service
+ * @property {string} logger
  * @property {string} severity Minimum severity in lower case; empty for all.
  * @property {string} attributes Space-separated `key=value` pairs.
  * @property {string} environment
  * @property {TimeRange} range
  */
 
-/** Severity names, badge styles and the texts of `log_conventions.py`, in ascending order. */
+/** Severity names of OTLP and their badge styles. Each covers four severity numbers. */
 const SEVERITIES = /** @type {const} */ ([
-  ["TRACE", "quiet", /^(TRACE|SILLY|FINER|FINEST)/],
-  ["DEBUG", "quiet", /^(DEBUG|VERBOSE|FINE)/],
-  ["INFO", "quiet", /^(INFO|NOTICE|SUCCESS|HTTP)/],
-  ["WARN", "warn", /^WARN/],
-  ["ERROR", "error", /^(ERR|SEVERE)/],
-  ["FATAL", "error", /^(FATAL|CRIT|ALERT|EMERG|PANIC|DPANIC)/],
+  ["TRACE", "quiet"],
+  ["DEBUG", "quiet"],
+  ["INFO", "quiet"],
+  ["WARN", "warn"],
+  ["ERROR", "error"],
+  ["FATAL", "error"],
 ]);
+
+/** A search without filters, apart from its time range. */
+export const NO_FILTERS = {
+  words: "",
+  exclude: "",
+  service: "",
+  logger: "",
+  severity: "",
+  attributes: "",
+  environment: "",
+};
+
+/** A string in quotes, within which a quote is doubled. */
+const QUOTED = '"(?:[^"]|"")*"';
+const KEY = `${QUOTED}|[^\\s="]+`;
 
 /** Options for the minimum severity filter. */
 export const SEVERITY_OPTIONS = /** @type {const} */ ([
@@ -37,17 +54,15 @@ export const SEVERITY_OPTIONS = /** @type {const} */ ([
 ]);
 
 /**
- * Return a record's severity from its number, falling back to its text and to its body's level.
+ * Return the badge of a record's severity. Without a severity number, its own text is the label.
  *
- * @param {Pick<Log, "severityNumber" | "severityText" | "level">} log
+ * @param {Pick<Log, "severityNumber" | "severityText" | "effectiveSeverity">} log
  * @returns {{label: string, mark: string}} The label is empty if the record has no severity.
  */
-export function severity({ severityNumber, severityText, level = "" }) {
-  const known = SEVERITIES[Math.floor((severityNumber - 1) / 4)];
-  if (known) return { label: known[0], mark: known[1] };
-  const label = (severityText || level).toUpperCase();
-  const named = SEVERITIES.find(([, , texts]) => texts.test(label));
-  return { label, mark: named?.[1] ?? "quiet" };
+export function severity({ severityNumber, severityText, effectiveSeverity }) {
+  const [name = "", mark = "quiet"] = SEVERITIES[Math.floor((effectiveSeverity - 1) / 4)] ?? [];
+  const hasNumber = effectiveSeverity > 0 && severityNumber === effectiveSeverity;
+  return { label: hasNumber || !severityText ? name : severityText.toUpperCase(), mark };
 }
 
 /**
@@ -80,7 +95,9 @@ export function readSearch(params, nowMs) {
   const text = (/** @type {string} */ name) => params.get(name) ?? "";
   return {
     words: text("words"),
+    exclude: text("exclude"),
     service: text("service"),
+    logger: text("logger"),
     severity: text("severity"),
     attributes: text("attributes"),
     environment: text("environment"),
@@ -117,8 +134,30 @@ export function apiParams({ attributes, range, ...fields }) {
  * @returns {[string, string][]}
  */
 export function readPairs(text) {
-  const matches = text.matchAll(/([^\s="]+)=(?:"([^"]*)"|(\S*))/g);
-  return [...matches].map(([, key, quoted, plain]) => [key, quoted ?? plain]);
+  const matches = text.matchAll(new RegExp(`(${KEY})=(?:(${QUOTED})|(\\S*))`, "g"));
+  return [...matches].map(([, key, quoted, plain]) => [
+    key.startsWith('"') ? unquote(key) : key,
+    quoted ? unquote(quoted) : plain,
+  ]);
+}
+
+/** @param {string} text */
+function unquote(text) {
+  return text.slice(1, -1).replaceAll('""', '"');
+}
+
+/**
+ * Return attribute filters in which `key` has only the given value.
+ *
+ * @param {string} text
+ * @param {string} key
+ * @param {string} value
+ */
+export function withPair(text, key, value) {
+  const quote = (/** @type {string} */ part) =>
+    /^[^\s="]+$/.test(part) ? part : `"${part.replaceAll('"', '""')}"`;
+  const pairs = new Map(readPairs(text)).set(key, value);
+  return [...pairs].map((pair) => pair.map(quote).join("=")).join(" ");
 }
 
 /**
@@ -127,7 +166,9 @@ export function readPairs(text) {
  * @param {string} text
  */
 export function validatePairs(text) {
-  const rest = text.replace(/[^\s="]+=(?:"[^"]*"|[^\s"]+)(?=\s|$)/g, "").trim();
+  const rest = text
+    .replace(new RegExp(`(?:${KEY})=(?:${QUOTED}|[^\\s"]+)(?=\\s|$)`, "g"), "")
+    .trim();
   return rest
     ? `Invalid filter: ${rest}. Use key=value, and quote values that contain spaces.`
     : validateKeys(text);

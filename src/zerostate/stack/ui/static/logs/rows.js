@@ -1,12 +1,12 @@
 // @ts-check
 // Expandable log record rows.
 
-/** @import { Log, Logs } from "../../responses.js" */
+/** @import { KeyValue, Log, Logs } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { getJson } from "../base/api.js";
 import { copyButton, h, untrustedText } from "../base/dom.js";
 import { dateTime, escapeName, shortId, truncate } from "../base/format.js";
-import { nanos } from "../base/otlp.js";
+import { displayValue, nanos } from "../base/otlp.js";
 import { errorNotice } from "../base/page.js";
 import { buildUrl } from "../base/timerange.js";
 import { attributeTable, longText, section } from "../base/values.js";
@@ -15,11 +15,23 @@ import { logMessage, logSummary, severity } from "./params.js";
 /** Message length limit for a collapsed row. */
 const MAX_LINE_CHARS = 400;
 
+/** Longer values are not offered as filters, which have to fit into a URL. */
+const MAX_FILTER_CHARS = 500;
+
+/**
+ * @typedef {object} Filters Each returns the URL of the current search with one more filter.
+ * @property {(name: string) => string} logger
+ * @property {(key: string, value: string) => string} field
+ */
+
 /**
  * @typedef {object} RowOptions
  * @property {(log: Log) => string} [time] Formats the timestamp; defaults to date and time.
  * @property {boolean} [hasService] Whether to show the service column.
  * @property {(log: Log) => Node | false} [link] Renders the row's link; defaults to its span.
+ * @property {Filters} [filters] Adds the logger to the row, and a filter link to each value.
+ * @property {(log: Log, duplicate: number) => Node} [context] Renders the surrounding lines of a
+ *   record, given the number of identical rows above it.
  */
 
 /**
@@ -76,7 +88,7 @@ export function logList(logs, options = {}) {
  * @param {Log} log
  * @param {RowOptions} options
  */
-function logItem(log, { time, hasService = true, link = spanLink }) {
+function logItem(log, { time, hasService = true, link = spanLink, filters, context }) {
   const { label, mark } = severity(log);
   const atNs = nanos(log.timeUnixNano);
   const text = logSummary(log);
@@ -94,16 +106,57 @@ function logItem(log, { time, hasService = true, link = spanLink }) {
         label && h("span", { class: `mark ${mark}` }, truncate(label, 12)),
       ),
       hasService && untrustedText(log.service, "log-service"),
+      filters && log.logger ? untrustedText(log.logger, "log-logger") : false,
       text
         ? h("bdi", { class: "log-text" }, truncate(escapeName(text), MAX_LINE_CHARS))
         : h("span", { class: "nothing" }, "empty message"),
     ),
     all,
   );
+  const item = h(
+    "li",
+    { class: `log ${mark}`, "data-testid": "log", "data-id": log.id },
+    details,
+    link(log),
+  );
   details.addEventListener("toggle", () => {
-    if (details.open && !all.childElementCount) all.append(...logDetails(log));
+    if (!details.open || all.childElementCount) return;
+    const [body, ...parts] = logDetails(log, filters);
+    all.append(body, ...(context ? [context(log, identicalAbove(item))] : []), ...parts);
   });
-  return h("li", { class: `log ${mark}`, "data-testid": "log" }, details, link(log));
+  return item;
+}
+
+/** @param {HTMLElement} item */
+function identicalAbove(item) {
+  const rows = [...(item.parentElement?.children ?? [])];
+  return rows.filter((row) => row.getAttribute("data-id") === item.dataset.id).indexOf(item);
+}
+
+/**
+ * @param {string} href
+ * @param {string} name What the link filters by.
+ */
+function filterLink(href, name) {
+  const label = `Filter by ${escapeName(name)}`;
+  return h("a", { href, "data-nav": true, class: "log-filter", "aria-label": label }, "Filter");
+}
+
+/**
+ * @param {string} title
+ * @param {KeyValue[]} attributes
+ * @param {Filters} [filters]
+ */
+function valueSection(title, attributes, filters) {
+  const action = (/** @type {KeyValue} */ { key, value }) => {
+    const { type, text } = displayValue(value);
+    const isScalar =
+      type === "double" ? Number.isFinite(Number(text)) : ["string", "int", "bool"].includes(type);
+    // The search form's input would drop a line break.
+    const fits = (key + text).length <= MAX_FILTER_CHARS && !/[\r\n]/.test(key + text);
+    return filters && isScalar && fits ? filterLink(filters.field(key, text), key) : false;
+  };
+  return section(title, attributeTable(attributes, action), attributes.length);
 }
 
 /** @param {Log} log */
@@ -120,9 +173,10 @@ function spanLink({ traceId, spanId }) {
 
 /**
  * @param {Log} log
- * @returns {Node[]}
+ * @param {Filters} [filters]
+ * @returns {Node[]} The message, and then the other parts.
  */
-function logDetails(log) {
+function logDetails(log, filters) {
   const { attributes, resource, scope, traceId, spanId, droppedAttributesCount } = log;
   const text = logMessage(log);
   const ids = [
@@ -136,6 +190,14 @@ function logDetails(log) {
   const facts = ids.flatMap(([name, value]) =>
     value ? [h("dt", {}, name), h("dd", {}, untrustedText(value))] : [],
   );
+  if (log.logger) {
+    const link = filters ? filterLink(filters.logger(log.logger), "this logger") : false;
+    facts.unshift(h("dt", {}, "Logger"), h("dd", {}, link, untrustedText(log.logger)));
+  }
+  const fields = Object.entries(log.fields ?? {}).map(([key, stringValue]) => ({
+    key,
+    value: { stringValue },
+  }));
   const parts = [
     h(
       "p",
@@ -143,8 +205,9 @@ function logDetails(log) {
       longText(text),
       text ? copyButton(text, "message") : false,
     ),
-    section("Attributes", attributeTable(attributes), attributes.length),
-    section("Resource", attributeTable(resource.attributes), resource.attributes.length),
+    valueSection("Fields", fields, filters),
+    valueSection("Attributes", attributes, filters),
+    valueSection("Resource", resource.attributes, filters),
     facts.length ? h("dl", { class: "facts" }, ...facts) : null,
     droppedAttributesCount
       ? h("p", { class: "hint" }, `Attributes dropped by the SDK: ${droppedAttributesCount}`)

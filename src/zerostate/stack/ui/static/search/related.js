@@ -12,7 +12,7 @@ import { displayValue } from "../base/otlp.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
 import { listed } from "../errors/listing.js";
 import { getAnalysis } from "../findings/refine.js";
-import { apiParams, logsUrl } from "../logs/params.js";
+import { NO_FILTERS, apiParams, logsUrl } from "../logs/params.js";
 import { findSpans, findTraces } from "./api.js";
 import { CONTAINS, readConditions } from "./conditions.js";
 import { isMissing, isShort, traceDigits } from "./lookup.js";
@@ -112,8 +112,7 @@ async function errorGroups({ range }, terms, signal) {
  * @returns {Promise<Lead>} With a suffix, null if there are none.
  */
 async function logRecords({ range }, filter, suffix, signal) {
-  const blank = { words: "", service: "", severity: "", attributes: "", environment: "" };
-  const logSearch = { ...blank, ...filter, range };
+  const logSearch = { ...NO_FILTERS, ...filter, range };
   const url = buildUrl("/api/zs/logs", { ...apiParams(logSearch), limit: MAX_COUNTED });
   const counting = getJson(url, signal).then((/** @type {Logs} */ body) => ({
     count: body.logs.length,
