@@ -256,3 +256,20 @@ def test_output_limit_is_not_reported_as_fuel_exhaustion(
     errors = capsys.readouterr().err
     assert "fuel     unknown after output_limit" in errors
     assert "output   more than 1 bytes" in errors
+
+
+def test_timeout_of_a_killed_worker_reports_no_limit_as_usage(tmp_path, capsys):
+    module = tmp_path / "loop.wasm"
+    module.write_bytes(
+        wasmtime.wat2wasm(
+            '(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))'
+        )
+    )
+    limits = ["--fuel", "500G", "--time", "0.1s"]
+
+    main(["task", "try", str(module), "--input", str(module), *limits])
+
+    errors = capsys.readouterr().err
+    assert "memory   unknown; at most 64.0 MiB" in errors
+    assert "output   unknown; at most 1,048,576 bytes" in errors
+    assert errors.endswith("hint: check for an infinite loop\n")

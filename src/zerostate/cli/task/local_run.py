@@ -22,7 +22,7 @@ from zerostate.cli.task.files import (
     OutputTargets,
     shareable_input,
 )
-from zerostate.errors import ConfigError
+from zerostate.errors import ConfigError, DeadlineError
 from zerostate.jobs.options import TaskOptions, build_manifest_fields
 from zerostate.jobs.scripts import import_hint
 from zerostate.units import NS_PER_S
@@ -88,6 +88,9 @@ def try_module(options: TaskOptions, outputs: OutputTargets, *, as_json: bool) -
                 ["note: the module wrote files; use --output-dir DIR to save them"]
             )
     if run.failure is not None:
+        if isinstance(run.failure, DeadlineError) and run.run_time_ns:
+            # The default hint also covers compilation on an executor.
+            run.failure.hint = "check for an infinite loop"
         run.failure.hint = import_hint(escape_bytes(run.stderr)) or run.failure.hint
         raise run.failure
     return EXIT_OK
@@ -225,9 +228,19 @@ def _lines(manifest: "Manifest", run: "TaskRun") -> Iterator[str]:
         yield f"fuel     unknown after {cause}; counted as the limit, {limits.fuel:,}"
     else:
         yield f"fuel     {usage.fuel_used:,} of {limits.fuel:,}"
-    yield f"memory   {peak_mib:,.1f} MiB of {limit_mib:,.1f} MiB"
+    # A lost worker cannot be measured, so its run reports every limit as its usage.
+    is_unmeasured = run.failure is not None and (
+        (usage.fuel_used, usage.memory_peak_bytes, usage.output_bytes)
+        == (limits.fuel, limits.memory_bytes, limits.output_bytes)
+    )
+    if is_unmeasured:
+        yield f"memory   unknown; at most {limit_mib:,.1f} MiB"
+    else:
+        yield f"memory   {peak_mib:,.1f} MiB of {limit_mib:,.1f} MiB"
     if run.outcome == "output_limit":
         yield f"output   more than {limits.output_bytes:,} bytes"
+    elif is_unmeasured:
+        yield f"output   unknown; at most {limits.output_bytes:,} bytes"
     else:
         yield f"output   {usage.output_bytes:,} bytes of {limits.output_bytes:,}"
     yield f"time     {run_s:.3f} s of {limits.wall_s:g} s, after {compile_s:.3f} s to compile"
