@@ -91,7 +91,7 @@ def node(tmp_path, monkeypatch):
 
 @pytest.fixture
 def run(capsys):
-    def run(names, budget):
+    def run(names, budget, *, as_json=True):
         options = TaskOptions(
             module=TASKS / "word_count.wasm", input=None, manifest=Path("manifest.json")
         )
@@ -103,9 +103,10 @@ def run(capsys):
             node=None,
             retries=0,
             budget=budget,
-            as_json=True,
+            as_json=as_json,
         )
-        return json.loads(capsys.readouterr().out)
+        printed = capsys.readouterr().out
+        return json.loads(printed) if as_json else printed
 
     return run
 
@@ -155,6 +156,14 @@ def test_budget_covers_checks_that_the_node_runs_on_other_executors(node, run):
 
     assert node.paid == summary["cost"] == 6 * PRICE
     assert (summary["completed"], summary["spot_check_cost"]) == (2, 4 * PRICE)
+
+
+def test_summary_of_a_resumed_job_limits_its_checks_to_this_run(node, run):
+    node.info, node.check_prices = {"spot_check_by": "executor"}, [PRICE]
+    first, second = run("a", None, as_json=False), run("ab", None, as_json=False)
+
+    assert "spot checks: 1 confirmed; 100 of the cost" in first
+    assert "spot checks in this run: 1 confirmed; 100 of the cost" in second
 
 
 def test_journal_without_reservations_is_resumed(node, run):

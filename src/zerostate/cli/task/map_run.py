@@ -270,7 +270,9 @@ class _Job:
         if checks := self._runner.spot_checks:
             verdicts = ", ".join(f"{n} {name}" for name, n in checks.most_common())
             cost = self._runner.check_cost
-            yield f"spot checks: {verdicts}{f'; {cost:,} of the cost' if cost else ''}"
+            # The total cost includes earlier runs, whereas the checks do not.
+            scope = " in this run" if self.files.resumed else ""
+            yield f"spot checks{scope}: {verdicts}{f'; {cost:,} of the cost' if cost else ''}"
         if reason := self._runner.undecided_reason:
             yield one_line(
                 f"warning: results with an undecided check were paid: {reason}"
