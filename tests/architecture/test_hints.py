@@ -1,7 +1,8 @@
-"""Every option that a message names is one of the command that it is about."""
+"""Every option or setting that a message names is one that its reader can use."""
 
 import ast
 import re
+from dataclasses import fields
 from functools import cache
 
 import pytest
@@ -11,6 +12,11 @@ from architecture.repository import ROOT
 from zerostate._base.failures import _HINTS
 from zerostate.cli.main import app
 from zerostate.cli.run.launcher import _parser
+from zerostate.execution.config import ExecutionConfig
+from zerostate.guild import GuildConfig
+from zerostate.node.config import NodeConfig
+from zerostate.p2p.config import P2PConfig
+from zerostate.payment import PaymentConfig
 
 SOURCE = ROOT / "src" / "zerostate"
 
@@ -66,6 +72,14 @@ PRINTED_BY = {
 }
 """The commands that print the messages of a path. The longest matching prefix applies."""
 
+LAYERS = {
+    "execution": ExecutionConfig,
+    "guild": GuildConfig,
+    "p2p": P2PConfig,
+    "payment": PaymentConfig,
+}
+
+_LAYER_SETTING = re.compile(rf"\b({'|'.join(LAYERS)})\.(\w+)")
 _OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*[a-z0-9]")
 _INVOCATION = re.compile(r"\bzerostate ((?:[a-z-]+ )+)([^'`\"()\n;,:]*)")
 
@@ -167,3 +181,41 @@ def test_hint_for_an_error_code_names_the_command_of_each_option(code):
 )
 def test_option_is_checked_against_the_nearest_command(text, unknown):
     assert unknown_options(text, ("task submit",)) == unknown
+
+
+def unusable_settings(text):
+    """Return the layers' settings in `text` that a node's file rejects under that name."""
+    return [
+        f"{layer}.{name}"
+        for layer, name in _LAYER_SETTING.findall(text)
+        if name in {field.name for field in fields(LAYERS[layer])}
+        and (layer != "p2p" or name in NodeConfig.model_fields)
+    ]
+
+
+def test_messages_name_settings_as_the_node_file_does():
+    # `NodeConfig.load` renames the settings in the messages of each config.py.
+    faults = [
+        f"{path.relative_to(SOURCE)}:{line}: {unusable}"
+        for package in (*LAYERS, "node", "jobs", "cli/node", "cli/task")
+        for path in sorted((SOURCE / package).rglob("*.py"))
+        if path.name != "config.py"
+        and not path.is_relative_to(SOURCE / "payment/chain")
+        for line, text in messages(path)
+        if (unusable := unusable_settings(text))
+    ]
+
+    assert not faults, "\n".join(faults)
+
+
+@pytest.mark.parametrize(
+    ("text", "unusable"),
+    [
+        ("raise p2p.relay_circuit_s", []),
+        ("change p2p.listen", ["p2p.listen"]),
+        ("raise payment.max_channels", ["payment.max_channels"]),
+        ("delete payment.key", []),
+    ],
+)
+def test_setting_is_checked_against_the_node_file(text, unusable):
+    assert unusable_settings(text) == unusable

@@ -189,7 +189,7 @@ UNKNOWN = "guild-" + "0" * 32
         (
             ["create", "--wants", "wasm", "--members", "1000000"],
             "invalid_query",
-            "members must be < guild.max_members (50",
+            "members must be < 50 (the default size limit",
         ),
         (
             ["create", "--wants", "wasm", "--ttl", "-1"],

@@ -225,10 +225,10 @@ def _make_private(directory: Path) -> None:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         status = directory.stat()
     except OSError as exc:
-        raise ConfigError(f"execution.cache_dir: {directory}: {exc.strerror}") from exc
+        raise ConfigError(f"module cache {directory}: {exc.strerror}") from exc
     if status.st_uid != os.geteuid() or status.st_mode & _GROUP_OTHER_BITS:
         raise ConfigError(
-            f"execution.cache_dir: {directory} must be private to this user because it holds"
+            f"module cache {directory} must be private to this user because it holds"
             " native code; run chmod 700 or choose another directory"
         )
 

@@ -104,7 +104,8 @@ class Founder:
             )
         if len(self._context.registry) >= self._context.config.max_guilds:
             raise OverloadedError(
-                f"this peer is already in {len(self._context.registry)} guilds (guild.max_guilds)"
+                f"this peer is already in {len(self._context.registry)} guilds,"
+                " which is the limit; leave one, or wait until one ends"
             )
         guild_id = new_guild_id()
         tracer = self._context.tracer

@@ -98,7 +98,7 @@ class GuildService:
             )
         if max_members is None and members >= config.max_members:
             raise ValueError(
-                f"members must be < guild.max_members ({config.max_members},"
+                f"members must be < {config.max_members} (the default size limit,"
                 f" including the creator), got {members}"
             )
         await self._joiner.free_slots()

@@ -238,7 +238,7 @@ class Connections:
             self._context.counts["connections.refused.limit"] += 1
             raise OverloadedError(
                 f"connection limit reached: {connected} peers connected "
-                f"(p2p.max_connections is {self._max_connections})"
+                f"(max_connections is {self._max_connections})"
             )
 
     async def close(self, peer_id: PeerId, reason: CloseReason = "local") -> None:

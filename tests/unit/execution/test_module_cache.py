@@ -61,7 +61,7 @@ def test_shared_directory_is_rejected(directory):
 def test_uncreatable_directory_is_rejected(tmp_path):
     (tmp_path / "file").write_bytes(b"")
 
-    with pytest.raises(ConfigError, match=r"execution\.cache_dir"):
+    with pytest.raises(ConfigError, match=r"^module cache "):
         open_cache(tmp_path / "file" / "below")
 
 

@@ -86,7 +86,7 @@ def check_bindable(address: str) -> None:
         except OSError as exc:
             raise PortInUseError(
                 f"cannot listen on {address}: {exc.strerror}; "
-                "choose another address in p2p.listen, or port 0 for a free one"
+                "choose another address in the listen setting, or port 0 for a free one"
             ) from exc
 
 

@@ -351,7 +351,7 @@ class Dht:
     @asynccontextmanager
     async def _operation_slot(self) -> AsyncIterator[None]:
         if not self._is_on:
-            raise P2PError("the DHT is disabled on this peer; set p2p.dht to true")
+            raise P2PError("the DHT is disabled on this peer; set dht to true")
         with trio.move_on_after(MAX_WAIT_S) as scope:
             await self._slots.acquire()
         if scope.cancelled_caught:

@@ -108,7 +108,7 @@ class ChannelContext:
         if self.own_account is None:
             raise PaymentError(
                 "this peer has no chain configured, so its channels are unfunded; set "
-                "payment.chain to settle on chain"
+                "chain in its settings to settle on chain"
             )
         return self.own_account
 

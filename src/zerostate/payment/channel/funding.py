@@ -369,7 +369,7 @@ class Opener:
         if total >= config.max_channels or with_peer >= config.max_channels_per_peer:
             raise PaymentError(
                 f"channel limit reached ({total} channels, {with_peer} with {peer_id}); "
-                "increase payment.max_channels or payment.max_channels_per_peer"
+                "close the channels that are no longer needed"
             )
 
     def _new_terms(self, peer_id: PeerId, deposit: Minor) -> ChannelTerms:

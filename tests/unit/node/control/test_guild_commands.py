@@ -123,7 +123,7 @@ async def test_unknown_or_missing_guild_id_is_rejected(autojump_clock, method):
         ({"wanted": ["x"], "members": 10**9}, "^members must be .*, got 1000000000"),
         (
             {"wanted": ["x"], "members": 50},
-            r"^members must be < guild.max_members \(50, including the creator\), got 50",
+            r"^members must be < 50 \(the default size limit, including the creator\), got 50",
         ),
         ({"wanted": ["x"], "ttl_s": 0}, "ttl_s: must be > 0 .*, got 0"),
         ({"wanted": ["x"], "ttl_s": 10**9}, "ttl_s must be .*, got 1000000000"),

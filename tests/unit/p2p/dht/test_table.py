@@ -248,7 +248,7 @@ async def test_trace_dht_operation_rejects_unknown_operation():
 async def test_operation_fails_when_dht_is_disabled():
     off = P2PConfig(dht=False)
     async with open_memory_peers(2, config=off) as (alice, _):
-        with pytest.raises(P2PError, match=r"set p2p\.dht to true"):
+        with pytest.raises(P2PError, match="set dht to true"):
             await alice.node.dht.put("status", b"up")
         assert alice.node.dht.table_size() == 0
 

@@ -372,7 +372,7 @@ async def test_channels_per_peer_are_limited(tmp_path):
     async with open_pair(tmp_path, max_channels_per_peer=2) as pair:
         for deposit in (1, 2):
             await pair.payer.open_channel(PAYEE.peer_id, Minor(deposit))
-        with pytest.raises(PaymentError, match="max_channels_per_peer"):
+        with pytest.raises(PaymentError, match="channel limit reached"):
             await pair.payer.open_channel(PAYEE.peer_id, Minor(3))
 
 
