@@ -200,7 +200,6 @@ def test_messages_name_settings_as_the_node_file_does():
         for package in (*LAYERS, "node", "jobs", "cli/node", "cli/task")
         for path in sorted((SOURCE / package).rglob("*.py"))
         if path.name != "config.py"
-        and not path.is_relative_to(SOURCE / "payment/chain")
         for line, text in messages(path)
         if (unusable := unusable_settings(text))
     ]

@@ -111,7 +111,7 @@ class _DeferredChain:
                         raise ChainError(
                             f"RPC node is on chain {chain.chain_id}, but payments are "
                             f"configured for chain {self.chain_id}; check "
-                            "payment.chain_id and chain.url"
+                            "chain.chain_id and chain.url"
                         )
                     self._connection.push_async_exit(opening.pop_all())
                     self._chain = chain
