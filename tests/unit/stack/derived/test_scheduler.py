@@ -176,9 +176,9 @@ def test_only_a_request_that_waits_starts_a_round(timer):
 def test_backlog_is_evaluated_without_a_pause(timer, monkeypatch):
     read = span_reader.SpanReader.read
 
-    async def slow(reader, batch, counts):
+    async def slow(reader, *arguments):
         elapsed_s.append(3_600)
-        return await read(reader, batch, counts)
+        return await read(reader, *arguments)
 
     elapsed_s = []
     monkeypatch.setattr(span_reader.SpanReader, "read", slow)
