@@ -33,8 +33,10 @@ def traces(start_ms: int = 0) -> list[ResourceSpans]:
         attributes = (
             ("http.method", method),
             ("http.status_code", status),
-            ("url.path", path or "/graphql"),
         )
+        # A 404 that is named after its own path would be an unknown path, not a missing item.
+        if status != 404:
+            attributes += (("url.path", path or "/graphql"),)
         return span(
             trace,
             number,
