@@ -37,7 +37,7 @@ class ChainClock:
         return self._head.timestamp_s + elapsed_ns // NS_PER_S
 
     def latest_unix_s(self) -> int:
-        """Return the later of the chain's and the local time, to start a lifetime from.
+        """Return the later of the chain's and the local time, to choose or open a channel.
 
         The head of an idle chain can be older than a whole lifetime.
         """

@@ -348,9 +348,10 @@ class Opener:
             return False
         if life is None:
             return not self._ctx.has_chain
+        # On an idle chain, a payee that has run for longer has a later chain time.
         return (
             life.phase is Phase.OPENING or life.accepts_payments
-        ) and self._ctx.now_unix_s() < life.expires_unix_s
+        ) and self._ctx.chain_clock.latest_unix_s() < life.expires_unix_s
 
     async def _spendable(self, state: ChannelState) -> Minor:
         in_flight = state.proposed is not None

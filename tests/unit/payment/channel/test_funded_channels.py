@@ -187,6 +187,21 @@ async def test_lifetime_does_not_start_at_the_old_head_of_an_idle_chain(world):
         assert view.expires_unix_s == pair.clock.wall_ns() // 10**9 + 600
 
 
+async def test_payer_restarted_on_an_idle_chain_replaces_an_expired_channel(world):
+    async with world.started() as pair:
+        expired_id = await pair.open(1000, Minor(0), 600)
+    async with world.started() as pair:
+        async with pair.watching("payee"):
+            await pair.idle("payee", 3600)
+        async with pair.watching("payer"):
+            await pair.idle("payer", 0)
+
+        channel_id = await pair.open(1000, Minor(0), 600)
+        await pair.pay(channel_id, 250)
+
+        assert channel_id != expired_id
+
+
 async def test_payee_rejects_funding_notice_until_deposit_is_mined(world):
     async with world.started() as pair:
         blocks = world.blocks
