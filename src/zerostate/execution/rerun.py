@@ -149,6 +149,8 @@ def _compare_strictly(
         may_be_honest = depends_on_executor(receipt, rerun)
         return RerunVerdict("contradicted", differences, run, may_be_honest)
     if reason := overcharge(receipt, rerun, manifest.price):
+        if run.outcome == DeadlineError.code:  # a slower host may still be compiling
+            return RerunVerdict("undecided", (reason,), run)
         return RerunVerdict("contradicted", (reason,), run, may_be_honest=True)
     return RerunVerdict("confirmed", (), run)
 

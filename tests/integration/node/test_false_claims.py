@@ -147,6 +147,32 @@ def test_honest_executors_with_other_engines_are_paid_and_not_named(run_job, by)
     assert set(world.summary["spot_checks"]) == {"confirmed"}
 
 
+@pytest.mark.parametrize(
+    ("claim", "by"),
+    [({}, "executor"), (LIES["deadline"], "executor"), (LIES["deadline"], "local")],
+    ids=["output", "timeout", "timeout checked locally"],
+)
+def test_check_that_times_out_while_compiling_refutes_nothing(
+    tmp_path, monkeypatch, claim, by
+):
+    price = {"base": 10, "per_gigafuel": 1000, "max_total": 1000}
+    price["on_failure"] = {"deadline": "metered"}
+    manifest = tmp_path / "terms.json"
+    manifest.write_text(json.dumps({"price": price}))
+    slow = LIES["deadline"] | {"fuel": 0}
+    claims = {"fast": claim, "slow": slow, "slower": slow}
+    inputs = [b"input-%d" % n for n in range(3)]
+    options = {"manifest": manifest, "spot_check_ratio": 1, "spot_check_by": by}
+    world = LyingWorld(tmp_path, monkeypatch, claims, inputs, **options)
+    world.local_claim = slow
+
+    world.run()
+
+    runs = Counter(name for name, _ in world.executions)
+    assert "fast" not in world.named
+    assert world.paid["fast"] == PRICE * runs["fast"] > 0
+
+
 def test_checker_that_understates_its_fuel_costs_others_nothing(run_job):
     claims = {"first": {}, "second": {}}
     claims["liar"] = {"fuel": FUEL * 81 // 100, "engine": OTHER_ENGINE}

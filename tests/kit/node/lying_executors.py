@@ -95,14 +95,14 @@ class _Runner:
         return None
 
     async def run_again(self, _manifest, _module, task_input):
-        claim = _true_claim(task_input)
+        claim = replace(_true_claim(task_input), **self._world.local_claim)
         return TaskRun(
             started_unix_ns=0,
             ended_unix_ns=0,
             output=claim.output,
             exit_code=0,
             trap=claim.trap,
-            usage=SimpleNamespace(fuel_used=FUEL, memory_peak_bytes=MEMORY_BYTES),
+            usage=SimpleNamespace(fuel_used=claim.fuel, memory_peak_bytes=MEMORY_BYTES),
             failure=claim.failure and claim.failure("failed"),
         )
 
@@ -152,6 +152,7 @@ class LyingWorld(FaultWorld):
 
     Attributes:
         executions: The executor and the input of each execution.
+        local_claim: How the requester's own runs differ from the true result.
         paid: The amount that each executor has received, by name.
     """
 
@@ -168,6 +169,7 @@ class LyingWorld(FaultWorld):
         self.claims, self.executors = claims, dict.fromkeys(names, 1)
         self.inputs = {data.decode(): data for data in inputs}
         self.options = replace(self.options, **options)
+        self.local_claim = {}
         self.executions, self.paid = [], Counter()
         super().__init__(directory, [], monkeypatch)
 

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, final
 
 import trio
 
+from zerostate.errors import DeadlineError
 from zerostate.evidence.receipt import Receipt
 from zerostate.execution.manifest import PriceTerms
 from zerostate.execution.rerun import (
@@ -96,6 +97,8 @@ def tally(
             excess = [overcharge(receipt, other, terms) for other in agreeing]
             if not all(excess):
                 return Finding("confirmed")
+            if receipt.outcome == DeadlineError.code:  # they may still be compiling
+                return Finding("undecided", (excess[0],))
             if len(agreeing) == len(others):
                 return Finding("contradicted", (excess[0],), may_be_honest=True)
         case [first, second] if not receipt_differences(first, second):
@@ -127,6 +130,8 @@ def without_majority(
 
 def _contradiction(receipt: Receipt, other: Receipt) -> Finding:
     reasons = receipt_differences(receipt, other)
+    if other.outcome == DeadlineError.code:  # slower hosts refute nothing
+        return Finding("undecided", reasons)
     return Finding("contradicted", reasons, depends_on_executor(receipt, other))
 
 
