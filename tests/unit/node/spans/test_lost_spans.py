@@ -203,6 +203,55 @@ async def test_span_of_an_older_release_is_completed_unless_it_shares_the_backen
         assert len(scene.returned()) == completed
 
 
+async def test_span_is_not_completed_while_its_task_runs(autojump_clock):
+    async with open_scene() as scene:
+        await scene.start_task()
+        (task,) = scene.alice.returns._tasks
+        ended_ns, task.root.end_time = task.root.end_time, None
+        await scene.send(running=[scene.span()])
+        await scene.alice.node.disconnect(scene.bob.node.peer_id)
+        await trio.sleep(2 * lost_spans.SILENT_S)
+        task.root.end_time = ended_ns
+
+        assert not scene.returned()
+
+
+async def test_claimed_span_is_left_to_its_owner(autojump_clock):
+    async with open_scene() as scene:
+        await scene.start_task()
+        span = scene.span()
+        await scene.send(running=[span], is_exported=True, asks_first=True)
+        claim = pb.ReturnedSpans(claims=[int.from_bytes(span.span_id)])
+        await scene.send_body(claim.SerializeToString())
+        await scene.alice.node.disconnect(scene.bob.node.peer_id)
+        await trio.sleep(LOST_S)
+
+        assert not scene.returned()
+
+
+async def test_released_hold_makes_room_for_another(monkeypatch):
+    monkeypatch.setattr(holds, "MAX_HOLDS", 1)
+    held = holds.Holds()
+    assert held.add("alice", 1)
+    assert held.add("alice", 2) is None
+
+    held.release("alice", [1])
+
+    assert held.add("alice", 3)
+
+
+async def test_unreachable_requester_delays_only_promised_spans():
+    held = holds.Holds()
+    for span_id in (1, 2):
+        hold = held.add("alice", span_id)
+        hold.finish, hold.ended_s = lambda _: None, trio.current_time()
+    held.promise("alice", 1)
+
+    held.release_unanswered("alice")
+
+    assert held.claimable("alice", with_open=False) == [1]
+
+
 async def test_message_with_too_many_claims_is_rejected():
     body = pb.ReturnedSpans(claims=range(limits.MAX_CLAIMS + 1)).SerializeToString()
     async with open_scene() as scene:
