@@ -135,6 +135,36 @@ def test_unusual_value_hides_no_other_field(with_store, value):
     assert search_lines(with_store, [line], queries) == [[0]] * 4
 
 
+def test_small_numbers_are_syslog_levels_only_in_gelf_and_journald(with_store):
+    lines = [
+        *(json.dumps({"short_message": "a", "level": n}) for n in range(9)),
+        *(json.dumps({"MESSAGE": "a", "PRIORITY": str(n)}) for n in range(9)),
+        '{"msg": "a", "level": 3}',
+        '{"msg": "a", "PRIORITY": "3"}',
+    ]
+    queries = [{"severity_min": each} for each in (21, 17, 13, 9, 1)]
+
+    assert search_lines(with_store, lines, queries) == [
+        [*range(count), *range(9, 9 + count)] for count in (3, 4, 5, 7, 8)
+    ]
+
+
+def test_prefixed_and_abbreviated_fields_are_read_in_their_formats(with_store):
+    gelf_ids = {f"_{key}": value for key, value in IDS.items()}
+    records = [
+        {"short_message": "a", "level": 3, "_logger": "db", **gelf_ids},
+        {"L": "ERROR", "N": "db", "M": "a", **IDS},
+        {"level": "ERROR", "monolog_level": 400, "channel": "db", "extra": IDS},
+        {"L": "ERROR", "N": "db", "channel": "db", **gelf_ids},
+    ]
+    queries = [{"severity_min": 17}, {"logger": "db"}]
+    queries += [{"trace_id": TRACE}, {"span_id": SPAN}]
+
+    found = search_lines(with_store, list(map(json.dumps, records)), queries)
+
+    assert found == [[0, 1, 2]] * 4
+
+
 def test_first_of_two_equal_keys_decides(with_store):
     lines = ['{"level":"ERROR","level":3}', '{"level":"INFO","level":"error"}']
 

@@ -25,7 +25,9 @@ from zerostate.trace_analysis.reading.log_fields import (
     strings_at,
     value_at,
 )
+from zerostate.trace_analysis.reading.log_messages import message_field
 from zerostate.trace_analysis.reading.tables import log_conventions as names
+from zerostate.units import NS_PER_S
 
 JSON_LOG_LINES: Final = "JSON log lines"
 
@@ -52,12 +54,12 @@ _NOT_UTF_8: Final = "lines that are not UTF-8 were read as Windows-1252"
 
 
 def has_log_lines(head: bytes) -> bool:
-    """Return whether the start of a file has a log record, or two objects with a time."""
-    timed = 0
+    """Return whether the start of a file has a log record, or two objects with a time or a message."""
+    candidates = 0
     for line in islice(_lines(_text_of(io.BytesIO(head)), len(head)), _EXAMINED_LINES):
         fields = _split(line)[2]
-        timed += _time_of(fields)[0] is not None
-        if timed > 1 or is_log_record(fields):
+        candidates += bool(_time_of(fields)[0] or message_field(fields))
+        if candidates > 1 or is_log_record(fields):
             return True
     return False
 
@@ -164,9 +166,16 @@ def _time_of(fields: Mapping[str, object]) -> tuple[LogTime | None, str]:
     for field in names.TIME_FIELDS:
         if field.path[0] in fields and (value := value_at(fields, field)):
             if found := parse_time(value):
-                return found, ""
+                time_ns = found.time_ns + _fraction_ns(fields, field)
+                return LogTime(time_ns, found.is_local), ""
             unreadable = unreadable or str(value)
     return None, unreadable
+
+
+def _fraction_ns(fields: Mapping[str, object], seconds: names.LogField) -> int:
+    field = names.NANOSECOND_FIELDS.get(seconds)
+    value = value_at(fields, field) if field else None
+    return value if isinstance(value, int) and 0 <= value < NS_PER_S else 0
 
 
 def _split(line: str) -> tuple[str, str, dict[str, object]]:

@@ -137,6 +137,8 @@ def strings_at(
 
 def _text_at(fields: Mapping[str, object], field: LogField) -> str:
     value = value_at(fields, field)
+    if field.is_syslog:
+        return names.SYSLOG_LEVELS.get(_text(value), "")
     return value if isinstance(value, str) else _text(value)
 
 

@@ -89,6 +89,47 @@ def test_service_is_that_of_a_field_or_else_the_file_name():
     assert services == ["shop.api", "bank", "bank"]
 
 
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"level": "INFO", "instant": {"epochSecond": NOON_S, "nanoOfSecond": 5_000}},
+        {"severity": "INFO", "timestamp": {"seconds": NOON_S, "nanos": 5_000}},
+        {"severity": "INFO", "timestampSeconds": NOON_S, "timestampNanos": 5_000},
+        {"L": "INFO", "T": "2027-01-01T12:00:00.000005Z", "M": "a"},
+        {"PRIORITY": "6", "MESSAGE": "a", "__REALTIME_TIMESTAMP": f"{NOON_S}000005"},
+    ],
+    ids=["Log4j", "Google Cloud", "Google Cloud, flat", "zap", "journald"],
+)
+def test_time_keeps_its_fraction(fields):
+    [record] = records(json.dumps(fields))
+
+    assert record.time_unix_nano == NOON_NS + 5_000
+
+
+@pytest.mark.parametrize("fraction", [None, -1, 10**9, "soon"])
+def test_invalid_fraction_is_ignored(fraction):
+    instant = {"epochSecond": NOON_S, "nanoOfSecond": fraction}
+
+    [record] = records(json.dumps({"level": "INFO", "instant": instant}))
+
+    assert record.time_unix_nano == NOON_NS
+
+
+def test_service_of_a_journal_entry_is_its_program():
+    programs = {"SYSLOG_IDENTIFIER": "cron", "_COMM": "sh"}, {"_COMM": "backup"}
+
+    entries, _ = read("\n".join(json.dumps({"MESSAGE": "a"} | p) for p in programs))
+
+    services = [dict(e.origin.resource.attributes)["service.name"] for e in entries]
+    assert services == ["cron", "backup"]
+
+
+def test_lines_with_only_a_message_are_log_records():
+    lines = ['{"message": "started"}', '{"message": "stopped", "code": 0}']
+
+    assert [each.body.string_value for each in records("\n".join(lines))] == lines
+
+
 def test_assumptions_are_noted():
     assert notes(TEXT) == ""
     assert "Windows-1252" in notes(TEXT.encode("cp1252"))

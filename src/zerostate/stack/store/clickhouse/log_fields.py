@@ -57,6 +57,10 @@ def _text_at(field: LogField) -> str:
     for step in steps:
         index = _literal(step + 1 if isinstance(step, int) else step)
         text = f"JSONExtract({text}, {index}, 'String')"
+    if field.is_syslog:
+        numbers = ", ".join(map(_literal, names.SYSLOG_LEVELS))
+        levels = ", ".join(map(_literal, names.SYSLOG_LEVELS.values()))
+        text = f"transform({text}, [{numbers}], [{levels}], '')"
     if field.beside:
         return f"if(fields[{_literal(field.beside)}] = '', '', {text})"
     return text

@@ -14,10 +14,12 @@ class LogField(NamedTuple):
         path: The keys of nested objects, and the 0-based indices of arrays.
         beside: A top-level field that the record must also have, because applications use
             the name for their own data too.
+        is_syslog: Whether the value is one of the `SYSLOG_LEVELS`.
     """
 
     path: tuple[str | int, ...]
     beside: str = ""
+    is_syslog: bool = False
 
 
 def _at(*path: str | int, beside: str = "") -> LogField:
@@ -37,6 +39,9 @@ LEVEL_FIELDS: Final = (
     _at("lvl"),  # log15
     _at("@level"),  # hclog
     _at("record", "level", "name"),  # Loguru
+    _at("L", beside="M"),  # zap's development configuration
+    LogField(("level",), beside="short_message", is_syslog=True),  # GELF
+    LogField(("PRIORITY",), beside="MESSAGE", is_syslog=True),  # journald
 )
 
 OMITTED_INFO: Final = "@t"
@@ -62,6 +67,18 @@ NUMERIC_LEVELS: Final = {
 }
 """The levels of Pino, Bunyan and Ougai."""
 
+SYSLOG_LEVELS: Final = {
+    "0": "FATAL",
+    "1": "FATAL",
+    "2": "FATAL",
+    "3": "ERROR",
+    "4": "WARN",
+    "5": "INFO",
+    "6": "INFO",
+    "7": "DEBUG",
+}
+"""The severities of syslog. Other loggers give the same numbers other meanings."""
+
 _CONTEXTS: Final = (
     ("mdc",),  # Logback, Quarkus
     ("contextMap",),  # Log4j
@@ -84,6 +101,7 @@ def _id_fields(kind: str, *others: LogField) -> tuple[LogField, ...]:
         _at(kind, "id"),
         _at(f"otel{title}ID"),  # OpenTelemetry's instrumentation of Python's logging
         _at("Scopes", 0, f"{title}Id"),  # .NET's JSON console
+        *(_at(f"_{name}", beside="short_message") for name in common),  # GELF
         *others,
         *(_at(*context, name) for context in _CONTEXTS for name in common),
     )
@@ -109,8 +127,12 @@ LOGGER_FIELDS: Final = (
     _at("SourceContext"),  # Serilog
     _at("Properties", "SourceContext"),
     _at("@module"),  # hclog
+    _at("_logger"),  # Log4j's layouts for GELF and Google Cloud
+    _at("_logger_name"),  # Logback's encoder for GELF
+    _at("N", beside="M"),  # zap's development configuration
     _at("Category", beside="LogLevel"),  # .NET's JSON console
     _at("channel", beside="level_name"),  # Monolog
+    _at("channel", beside="monolog_level"),
     _at("name", beside="levelname"),  # python-json-logger
     _at("name", beside="pid"),  # Pino, Bunyan, Ougai, Semantic Logger
     _at("target", beside="fields"),  # tracing
@@ -133,6 +155,9 @@ MESSAGE_FIELDS: Final = (
     _at("@message"),
     _at("fields", "message"),  # tracing
     _at("record", "message"),  # Loguru
+    _at("short_message"),  # GELF
+    _at("MESSAGE"),  # journald
+    _at("M", beside="L"),  # zap's development configuration
     _at("log"),  # Docker, Fluent Bit
 )
 
@@ -144,6 +169,12 @@ ERROR_FIELDS: Final = (
     _at("error.message"),
     _at("exception", "message"),
     _at("fields", "error"),
+    _at("exception", "exception_message"),  # Log4j
+    _at("thrown", "message"),
+    _at("throwable", "message"),  # Logback
+    _at("context", "exception", "message"),  # Monolog
+    _at("exception", 0, "exc_value"),  # structlog
+    _at("record", "exception", "value"),  # Loguru
 )
 
 STACK_TRACE_FIELDS: Final = (
@@ -153,21 +184,32 @@ STACK_TRACE_FIELDS: Final = (
     _at("stack"),  # Winston
     _at("stack_trace"),  # Logstash's encoder
     _at("stacktrace"),  # zap
+    _at("S", beside="M"),
     _at("error.stack_trace"),  # ECS
     _at("error", "stack_trace"),
     _at("exc_info"),  # python-json-logger
     _at("exception"),  # structlog
     _at("Exception"),  # .NET
     _at("@x"),
+    _at("_exception", "stackTrace"),  # Log4j's layout for Google Cloud
 )
+
+NANOSECOND_FIELDS: Final = {
+    _at("instant", "epochSecond"): _at("instant", "nanoOfSecond"),  # Log4j
+    _at("timestamp", "seconds"): _at("timestamp", "nanos"),  # Google Cloud
+    _at("timestampSeconds"): _at("timestampNanos"),
+}
+"""The times in whole seconds, each with the field that holds its fraction."""
 
 # An imported file has no envelope that would give a line its time and its service.
 TIME_FIELDS: Final = (
     *map(_at, ("time", "timestamp", "ts", "@timestamp", "@t", "Timestamp")),
     *map(_at, ("datetime", "asctime", "timeMillis", "created", "date", "t")),
     *map(_at, ("time_iso8601", "time_local")),  # nginx
-    _at("instant", "epochSecond"),  # Log4j
+    *NANOSECOND_FIELDS,
     _at("record", "time", "repr"),  # Loguru
+    _at("__REALTIME_TIMESTAMP"),  # journald
+    _at("T", beside="M"),  # zap's development configuration
 )
 
 SERVICE_FIELDS: Final = (
@@ -176,4 +218,6 @@ SERVICE_FIELDS: Final = (
     _at("service"),
     _at("service_name"),
     _at("otelServiceName"),
+    _at("SYSLOG_IDENTIFIER"),  # journald
+    _at("_COMM"),
 )
