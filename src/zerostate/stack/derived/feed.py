@@ -109,6 +109,10 @@ class FeedState(NamedTuple):
         return {n: each for n, each in self.entries.items() if each.sequence > cursor}
 
 
+class UncountedLogsError(QueryDeadlineError):
+    """The log records that remain after a deletion could not be counted."""
+
+
 @final
 class ChangeFeed:
     """The stored feed. Methods raise like `Database`, and like the queries of the store."""
@@ -122,6 +126,9 @@ class ChangeFeed:
         self._is_loaded = self._is_journaled = False
         self._quiet_s = self._next_recount_s = -math.inf
         self._has_uncounted_logs = False
+        self._uncounted_deletions: set[int] = set()
+        """The minutes whose log records could not be counted during a deletion."""
+        self._log_failure = ""
         self._unexplained: set[int] = set()
         """The minutes whose loss of spans the last poll counted, perhaps before its event."""
         self.state = FeedState({}, {}, FIRST_SEQUENCE, 0)
@@ -142,7 +149,12 @@ class ChangeFeed:
             await asyncio.to_thread(replace_database)
 
     async def poll(self, *, follows_deletion: bool = False) -> FeedState:
-        """Return a state that covers all acknowledged data."""
+        """Return a state that covers all acknowledged data.
+
+        Raises:
+            UncountedLogsError: With `follows_deletion`, `state` has advanced, but may not
+                show which log records were deleted.
+        """
         async with self._lock:
             if not self._is_loaded:
                 await asyncio.to_thread(self._load)
@@ -153,6 +165,8 @@ class ChangeFeed:
                 events if was_journaled else None, follows_deletion=follows_deletion
             )
             self._is_journaled = True
+            if follows_deletion and self._uncounted_deletions:
+                raise UncountedLogsError(self._log_failure)
             return self.state
 
     async def drop_empty(self, cursor: int) -> None:
@@ -189,6 +203,7 @@ class ChangeFeed:
         now_s, old = self._clock.wall_ns() / NS_PER_S, self.state
         counts = await self._sources.samples.minute_counts()
         is_deleting = follows_deletion or self.is_deleting()
+        is_deleting |= bool(self._uncounted_deletions)
         expiring = {}
         if events:
             events[0].expired.extend(range(n, n + 1) for n in old.expiring)
@@ -203,7 +218,8 @@ class ChangeFeed:
             await self._compare_counts(draft, now_s, is_deleting=is_deleting)
             # A minute may have gained as many records as it lost. If every poll assumed so,
             # the consumers for which a deletion waits might never catch up.
-            if follows_deletion or (is_deleting and self._sources.journals):
+            is_counted = follows_deletion and not self._uncounted_deletions
+            if is_counted or (is_deleting and self._sources.journals):
                 active = self._active_minutes(now_s)
                 draft.mark([n for n in active if not old.entries[n].expired], "deleted")
         new = old._replace(counts=counts)
@@ -234,11 +250,14 @@ class ChangeFeed:
             for n in logs.deleted
             if self.state.sequence in (draft[n].logged, draft[n].expired)
         }
-        logged = draft.logged_minutes() if logs.deleted or logs.expired else set()
-        erased = logged & logs.deleted
+        deleted = logs.deleted | self._uncounted_deletions
+        logged = draft.logged_minutes() if deleted or logs.expired else set()
+        erased = logged & deleted
         minutes = logs.arrived.keys() | erased | _within(logged, logs.expired)
-        await self._count_logs(draft, _runs(minutes), is_deleting=is_deleting)
-        if self._has_uncounted_logs and draft.now_s >= self._next_recount_s:
+        minutes |= self._uncounted_deletions
+        await self._count_minutes(draft, minutes, is_deleting=is_deleting)
+        is_due = self._has_uncounted_logs and draft.now_s >= self._next_recount_s
+        if is_due and not self._uncounted_deletions:
             await self._count_all_logs(draft)
         draft.mark(counted, "deleted")
         # New records may have replaced as many deleted ones.
@@ -253,9 +272,9 @@ class ChangeFeed:
         minutes = {*recent, *self._active_minutes(now_s), *draft.changed}
         is_recount_due = not is_shared or now_s >= self._next_recount_s
         if is_deleting or is_recount_due:
-            minutes |= draft.logged_minutes()
+            minutes |= draft.logged_minutes() | self._uncounted_deletions
         if not (is_recount_due and await self._count_all_logs(draft)):
-            await self._count_logs(draft, _runs(minutes), is_deleting=is_deleting)
+            await self._count_minutes(draft, minutes, is_deleting=is_deleting)
         deleted = set[int]()
         if is_deleting:
             deleted = draft.shrunken
@@ -279,19 +298,23 @@ class ChangeFeed:
         self._next_recount_s = draft.now_s + interval_s
         return is_finished
 
-    async def _count_logs(
-        self, draft: "_Draft", runs: Iterable[range], *, is_deleting: bool = False
-    ) -> bool:
+    async def _count_minutes(
+        self, draft: "_Draft", minutes: set[int], *, is_deleting: bool
+    ) -> None:
+        if not await self._count_logs(draft, _runs(minutes)) and is_deleting:
+            # A later count must not take their loss for expiry.
+            self._uncounted_deletions |= minutes
+
+    async def _count_logs(self, draft: "_Draft", runs: Iterable[range]) -> bool:
         """Return whether all counts were finished. Slow logs must not hold up the spans."""
         try:
             for run in runs:
                 errors, exceptions = [await self._volume(e, run) for e in _COUNTED_LOGS]
                 draft.count_logs(run, errors, exceptions)
-        except QueryDeadlineError:
-            if is_deleting:  # The stored counts would hide the deleted records.
-                raise
-            self._has_uncounted_logs = True
+        except QueryDeadlineError as error:
+            self._has_uncounted_logs, self._log_failure = True, str(error)
             return False
+        self._uncounted_deletions.clear()
         return True
 
     async def _volume(self, query: LogQuery, minutes: range) -> Counter[int]:

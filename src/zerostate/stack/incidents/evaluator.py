@@ -15,7 +15,7 @@ from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.derived.consumer import Consumer
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import Database
-from zerostate.stack.derived.feed import FeedState
+from zerostate.stack.derived.feed import FeedState, UncountedLogsError
 from zerostate.stack.derived.records import DamagedError
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.derived.span_reader import Reading
@@ -118,9 +118,14 @@ class Evaluator(Consumer):
         await asyncio.to_thread(self.data.database.remove_damaged_files)
 
     async def _finish_erasure(self) -> None:
+        erasures = self._erasures
         if not await self.catch_up(math.inf):
             raise StoreUnavailableError(
                 f"cannot evaluate incidents: {self.health.problem}"
+            )
+        if self._done_erasures < erasures:
+            raise StoreUnavailableError(
+                f"cannot read log records: {self.data.log_problem}"
             )
         await asyncio.to_thread(self.data.database.scrub)
 
@@ -203,8 +208,7 @@ class Evaluator(Consumer):
         is_upkeep_due = now_s - state.upkeep_s >= min(
             _UPKEEP_INTERVAL_S, self.data.retention.keep_s / 10
         )
-        is_erasing = erasures > self._done_erasures
-        feed = await self.data.feed.poll(follows_deletion=is_erasing)
+        feed, is_erasing = await self._poll(is_erasing=erasures > self._done_erasures)
         await asyncio.to_thread(self._follow, state, feed)
         if is_erasing:
             await asyncio.to_thread(self._erase_unsearchable, state)
@@ -233,6 +237,14 @@ class Evaluator(Consumer):
             with suppress(StoreUnavailableError):
                 await asyncio.to_thread(self.data.database.scrub)
                 state.needs_scrub = False
+
+    async def _poll(self, *, is_erasing: bool) -> tuple[FeedState, bool]:
+        """Return the state of the feed, and whether this round can finish an erasure."""
+        try:
+            return await self.data.feed.poll(follows_deletion=is_erasing), is_erasing
+        except UncountedLogsError:
+            # The deletion waits for the logs, but the evaluation does not.
+            return self.data.feed.state, False
 
     async def _track(self, state: _State, now_s: float, *, has_changed: bool) -> None:
         accepted = accepted_times_s(self.data.sources.triage)

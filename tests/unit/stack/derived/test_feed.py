@@ -193,6 +193,25 @@ def test_log_records_are_counted_again_after_a_timeout():
 
 
 @_either_store
+def test_deletion_of_log_records_is_reported_after_a_timeout(has_journals):
+    store = _Store(has_journals=has_journals)
+    store.spans.add(_RECENT)
+    store.causes()
+    store.feed.is_deleting = lambda: True
+    store.logs.delete(_OLDEST)
+    store.spans.add(_RECENT)
+
+    store.logs.error = QueryDeadlineError("too slow")
+    assert store.causes() == {(_RECENT, "arrived")}
+    with pytest.raises(QueryDeadlineError):
+        store.causes(follows_deletion=True)
+    store.logs.error = None
+    causes = store.causes(follows_deletion=True)
+
+    assert {cause for minute, cause in causes if minute == _OLDEST} == {"deleted"}
+
+
+@_either_store
 @pytest.mark.parametrize("interruption", ["restart", "failure"])
 def test_changes_are_found_after_their_events_are_lost(has_journals, interruption):
     store = _Store(has_journals=has_journals)

@@ -5,7 +5,7 @@ from math import inf
 
 import pytest
 
-from kit.stack.incidents import Clock, by_start, causes, watched
+from kit.stack.incidents import Clock, by_start, causes, stored, watched
 from kit.stack.logs import log_request, text_record
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
@@ -13,6 +13,7 @@ from zerostate.errors import QueryDeadlineError, StoreUnavailableError
 from zerostate.stack.app.incident_health import health_warnings
 from zerostate.stack.derived import optional_logs
 from zerostate.stack.store import LogQuery
+from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.context.result_memory import ResultTooLargeError
 
 QUERIES = "find", "volume", "services", "exception_shapes", "traces_with_exceptions"
@@ -61,6 +62,33 @@ def test_incidents_are_found_from_spans_until_logs_are_readable(
     assert "log records cannot be read" in warnings["incidents"]
     assert [causes(each)[0] for each in by_start(later)][:2] == ["web", "mail"]
     assert later["complete"]
+
+
+def test_deletion_waits_for_readable_logs_without_stopping_the_evaluation(monkeypatch):
+    async def fail(*_):
+        raise StoreUnavailableError("out of memory")
+
+    async def run():
+        async with watched(_spans()) as stack:
+            evaluator, store = stack.listing.evaluator, stack.store
+            await store.logs.write_protobuf(_logs())
+            await stack.body(900)
+            assert b"cannot send" in stored(stack)
+            evaluator.data.feed.is_deleting = lambda: True
+            matches = await store.eraser.find_logs(LogQuery(), 1_000)
+            deletion = Deletion(logs=KeySet(matches.counts))
+            await store.eraser.locate(deletion)
+            await store.eraser.erase(deletion)
+            with monkeypatch.context() as patch:
+                patch.setattr(store.logs, "volume", fail)
+                assert await evaluator.catch_up(inf)
+                with pytest.raises(StoreUnavailableError, match="out of memory"):
+                    await evaluator.erase_deleted()
+                assert await evaluator.catch_up(inf)
+            await evaluator.erase_deleted()
+            assert b"cannot send" not in stored(stack)
+
+    asyncio.run(run())
 
 
 def test_slow_failure_pauses_queries_for_as_long_as_it_took(monkeypatch):
