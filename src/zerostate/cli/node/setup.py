@@ -10,6 +10,7 @@ from typing import TextIO
 import trio
 
 from zerostate._base.files import create_private, replace_atomically
+from zerostate._base.url_credentials import without_credentials
 from zerostate.cli.options import DEFAULT_UI_URL, URL_VARIABLE
 from zerostate.clock import SystemClock
 from zerostate.errors import ConfigError, OutputError, ZeroStateError
@@ -69,6 +70,8 @@ def peer_options(  # noqa: PLR0917  # the options of two commands
 def _ui_url(otlp_endpoint: str | None) -> str | None:
     """Return the web UI of the stack that receives the node's spans, if it is known."""
     if url := os.environ.get(URL_VARIABLE):
+        # It is the start of the links that commands print.
+        url = without_credentials(url)
         return url if url.startswith(("http://", "https://")) else None
     variables = "OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
     is_elsewhere = otlp_endpoint or any(map(os.environ.get, variables))

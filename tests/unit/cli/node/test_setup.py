@@ -99,6 +99,7 @@ def test_invite_from_a_terminal_ends_at_the_newline(monkeypatch):
         ("", "", "http://127.0.0.1:16686"),
         ("", "http://stack.example:4318", None),
         ("https://ui.example", "http://stack.example:4318", "https://ui.example"),
+        ("https://ann:secret@ui.example/zs?token=secret", "", "https://ui.example/zs"),
     ],
 )
 @pytest.mark.parametrize("variable", ["ENDPOINT", "TRACES_ENDPOINT"])
