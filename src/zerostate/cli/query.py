@@ -384,8 +384,9 @@ def _split_token(url: str) -> tuple[list[str], Mapping[str, str]]:
     try:
         parts = urlsplit(url)
         _ = parts.port
-    except ValueError as exc:
-        raise ConfigError(problem) from exc
+    except ValueError:
+        # The cause may quote the start of a password as the port.
+        raise ConfigError(problem) from None
     if parts.scheme not in {"http", "https"} or not parts.hostname:
         raise ConfigError(problem)
     token = parse_qs(parts.query).get("token", [""])[0]

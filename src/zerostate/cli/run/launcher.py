@@ -229,8 +229,9 @@ def find_receiver(ui_url: str) -> str | None:
         ]
         host = parts.hostname or ""
         connection = kind(host, parts.port, timeout=DISCOVERY_TIMEOUT_S)
-    except (KeyError, ValueError, client.HTTPException) as error:
-        raise ConfigError(f"--url: {shown!r} is not an http or https URL") from error
+    except (KeyError, ValueError, client.HTTPException):
+        # The cause may quote the start of a password as the port.
+        raise ConfigError(f"--url: {shown!r} is not an http or https URL") from None
     token = os.environ.get("ZEROSTATE_TOKEN", "").strip()
     headers = credential_headers(ui_url, token)
     try:
