@@ -140,6 +140,22 @@ def test_deletion_is_repeated_and_then_forgotten_across_restarts(tmp_path):
     assert not list(tmp_path.iterdir())
 
 
+def test_repeated_pass_keeps_the_number_of_removed_log_records(tmp_path):
+    class Counting(Recorder):
+        async def erase(self, deletion):
+            await super().erase(deletion)
+            return 5 if len(self.calls) == 1 else 0
+
+    store, clock = Counting(), FakeClock()
+    deleter = Deleter(tmp_path, store, Tombstones(), clock=clock)
+    progress = asyncio.run(deleter.submit(deleter.new_intent(DELETED)))
+    asyncio.run(deleter.run_due())
+    clock.advance(PASSES_S[1])
+    asyncio.run(deleter.run_due())
+
+    assert (len(store.calls), progress.removed_logs) == (2, 5)
+
+
 def test_minutes_of_erased_spans_survive_a_restart(tmp_path):
     before, after = Recorder(), Recorder()
     before.minutes, before.error = frozenset({7}), StoreUnavailableError("is down")

@@ -12,7 +12,7 @@ from kit.stack.spans import T0_NS
 from zerostate.errors import QueryDeadlineError, StoreUnavailableError
 from zerostate.stack.app.incident_health import health_warnings
 from zerostate.stack.derived import optional_logs
-from zerostate.stack.store import LogQuery
+from zerostate.stack.store import LogPage, LogQuery
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.context.result_memory import ResultTooLargeError
 
@@ -108,3 +108,14 @@ def test_slow_failure_pauses_queries_for_as_long_as_it_took(monkeypatch):
         assert asyncio.run(logs.find(LogQuery())).is_partial
 
     assert starts_s == [0, 60]
+
+
+def test_partial_page_is_reported_as_a_timeout():
+    class Partial:
+        async def find(self, _query):
+            return LogPage((), is_partial=True)
+
+    logs = optional_logs.OptionalLogs(Partial(), Clock())
+    asyncio.run(logs.find(LogQuery()))
+
+    assert logs.problem == "a query timed out"

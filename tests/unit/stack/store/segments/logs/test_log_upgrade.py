@@ -107,3 +107,11 @@ def test_deletion_of_a_trace_reaches_old_segments(old):
         return [log.record.body for log in (await store.logs.find(LogQuery())).logs]
 
     assert run(old, scenario) == ["plain"]
+
+
+def test_deletion_of_found_records_reaches_old_segments(old):
+    async def scenario(store):
+        matches = await store.eraser.find_logs(LogQuery(logger="db"), 10)
+        return await store.eraser.erase(Deletion(logs=KeySet(matches.counts)))
+
+    assert run(old, scenario) == 2
