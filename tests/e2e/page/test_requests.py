@@ -70,7 +70,7 @@ def test_overview_separates_rejections_and_background_work(page, ui):
     page.goto(f"{ui}/?lookback=1h")
 
     expect(page.get_by_test_id("verdict")).to_contain_text(
-        "3 services, 41.7% failed, 25% rejected"
+        "3 services, 36.4% failed, 27.3% rejected"
     )
     poller = page.locator(".home-services tr", has_text="outcome-poller")
     expect(poller).to_contain_text("background")
