@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
-from http import HTTPStatus
 from itertools import count
 from operator import sub
 from typing import Final, NamedTuple, final
@@ -17,15 +16,12 @@ from zerostate.clock import Clock
 from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.params import get_param, parse_bool, parse_duration_ns
 from zerostate.stack.api.responses import Endpoint, v3_errors
+from zerostate.stack.api.stored_responses import StoredResponse
 from zerostate.stack.api.time_range import bounds_ns, range_minutes
 from zerostate.stack.derived.scheduler import INTERVAL_S
-from zerostate.stack.store.capabilities.analysis import TIMEOUT
 from zerostate.stack.store.context.omissions import (
-    collect_omissions,
-    repeat_omissions,
     report_omission,
 )
-from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.units import NS_PER_S
 
 PATHS: Final = frozenset(
@@ -50,20 +46,11 @@ _CACHE_BYTES: Final = 8 * 10**6
 
 
 class _Entry(NamedTuple):
-    """A response, and the state of the stack and the time when its computation began.
-
-    The `turn` of a failure or a timeout is that of its end.
-    """
+    """A response and its range. The `turn` of a failure or a timeout is that of its end."""
 
     turn: int
-    version: object
-    started_ns: int
     times: tuple[int, int]
-    body: bytes
-    status: int
-    headers: dict[str, str]
-    omissions: dict[str, str]
-    took_ns: int
+    stored: StoredResponse
 
 
 @final
@@ -80,16 +67,13 @@ class SharedViews:
         self,
         clock: Clock,
         version: Callable[[], object],
-        is_busy: Callable[[], bool] = lambda: False,
         rejections_s: Iterable[tuple[float, float]] = (),
     ) -> None:
         """A change of `version` invalidates all responses, whatever their age.
 
-        While the stack `is_busy`, requests that do not wait share responses without ``maxAge``.
         A response is marked as partial if its range overlaps a period in `rejections_s`.
         """
         self._rejections_s = rejections_s
-        self._is_busy = is_busy
         self._clock = clock
         self._version = version
         self._turns = count()
@@ -125,9 +109,6 @@ class SharedViews:
         self._report_rejections(*times)
         key: object = request.url.path, request.url.query
         max_reuse_s = 0 if waits(request) else _MAX_REUSE_S.get(request.url.path, 0)
-        is_live = times[1] >= now_ns - INTERVAL_S * NS_PER_S
-        if max_reuse_s and is_live and "maxAge" not in params and self._is_busy():
-            max_age_ns, max_reuse_s = NS_PER_S, INTERVAL_S
         # An empty range is an error, which requests for a similar range must not share.
         if max_age_ns and times[0] < times[1]:
             # Each viewer's range ends at its own moment. The minutes determine the steps.
@@ -136,40 +117,31 @@ class SharedViews:
             key = request.url.path, range_minutes(params, *times), *others
         async with self._locks.setdefault(key, asyncio.Lock()):
             version, entry = self._version(), self._entries.get(key)
-            if entry and entry.version == version:
+            if entry and (stored := entry.stored).version == version:
                 # A relative range may end at any time after the request arrived.
-                times = bounds_ns(params, max(now_ns, entry.started_ns))
+                times = bounds_ns(params, max(now_ns, stored.started_ns))
                 shifts_ns = map(abs, map(sub, times, entry.times))
-                reuse_ns = min(entry.took_ns * _REUSE_RATIO, max_reuse_s * NS_PER_S)
+                reuse_ns = min(stored.took_ns * _REUSE_RATIO, max_reuse_s * NS_PER_S)
                 limit_ns = max(max_age_ns, reuse_ns)
-                is_recent = max(now_ns - entry.started_ns, *shifts_ns) <= limit_ns
-                may_lag = max_age_ns and not _has_failed(entry)
+                is_recent = max(now_ns - stored.started_ns, *shifts_ns) <= limit_ns
+                may_lag = max_age_ns and not stored.has_failed
                 if is_recent if may_lag else entry.turn > turn:
-                    repeat_omissions(entry.omissions)
-                    age_s = (self._clock.wall_ns() - entry.started_ns) // NS_PER_S
-                    headers = entry.headers | {"Age": str(max(0, age_s))}
-                    return Response(entry.body, entry.status, headers)
-            now_ns = self._clock.wall_ns()
-            began = next(self._turns), version, now_ns, bounds_ns(params, now_ns)
-            with collect_omissions() as omissions, repeatable_reads():
-                response = await endpoint(request)
-            repeat_omissions(omissions)
-            content = bytes(response.body), response.status_code, dict(response.headers)
-            entry = _Entry(*began, *content, omissions, self._clock.wall_ns() - now_ns)
-            if _has_failed(entry):
-                entry = entry._replace(turn=next(self._turns))
-            self._entries.put(key, entry)
-            return response
+                    return stored.response(self._clock.wall_ns())
+            turn = next(self._turns)
+            stored = await StoredResponse.compute(
+                endpoint, request, self._clock, version
+            )
+            if stored.has_failed:
+                turn = next(self._turns)
+            times = bounds_ns(params, stored.started_ns)
+            self._entries.put(key, _Entry(turn, times, stored))
+            return stored.response()
 
 
 def waits(request: Request) -> bool:
     """Return whether a request must see all data that was acknowledged before it."""
     param = get_param(request.query_params, "wait")
     return not param or parse_bool(*param)
-
-
-def _has_failed(entry: _Entry) -> bool:
-    return entry.status != HTTPStatus.OK or TIMEOUT in entry.omissions
 
 
 def _max_age_ns(request: Request) -> int:

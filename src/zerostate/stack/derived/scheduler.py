@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from time import monotonic
 from typing import Final, final
 
@@ -35,6 +35,10 @@ class Scheduler:
 
     Notifications depend on the `urgent` consumers, so the `deferred` ones wait until those
     have no backlog. While a consumer fails, the others go on, but no round starts early.
+
+    Attributes:
+        publish_next: Called between rounds, with the time at which the last one ended,
+            for as long as it returns True. It never delays a round.
     """
 
     def __init__(
@@ -55,6 +59,9 @@ class Scheduler:
         self._version: object = None
         self._has_backlog = False
         self._is_failure_reported = False
+        self._ended_s = -math.inf
+        self._publishing: asyncio.Task[None] | None = None
+        self.publish_next: Callable[[float], Awaitable[bool]] | None = None
 
     async def run(self) -> None:
         """Run rounds until cancelled."""
@@ -62,6 +69,8 @@ class Scheduler:
         try:
             await PERIODIC.repeat("incidents", self._run_due, INTERVAL_S)
         finally:
+            if self._publishing:
+                self._publishing.cancel()
             self._data.is_stopping = True
             for consumer in self._consumers:
                 consumer.stop()
@@ -87,7 +96,17 @@ class Scheduler:
             credit_s -= monotonic() - self._started_s
             # The cost of a backlog delays no round beyond the next.
             self._credit_s = max(credit_s, -INTERVAL_S * _EARLY_SHARE)
-        return 0 if self._has_backlog else POLL_INTERVAL_S
+        if self._has_backlog:
+            return 0
+        if self._publishing is None or self._publishing.done():
+            self._publishing = asyncio.create_task(self._publish())
+        return POLL_INTERVAL_S
+
+    async def _publish(self) -> None:
+        """Publish views until none is due, or the next round begins."""
+        while self.publish_next and self._overdue_s == math.inf:
+            if not await self.publish_next(self._ended_s):
+                return
 
     async def _advance_despite_failure(self) -> None:
         """Advance, and raise a lasting failure again only when the others have caught up.
@@ -115,7 +134,7 @@ class Scheduler:
         try:
             await self._advance_all()
         finally:
-            self._overdue_s = math.inf
+            self._overdue_s, self._ended_s = math.inf, self._data.now_s()
 
     async def _advance_all(self) -> None:
         await self._advance_first()

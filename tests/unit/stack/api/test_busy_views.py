@@ -1,52 +1,19 @@
-"""The views of a busy stack share responses, and leave the reading of spans to the rounds."""
+"""The views of a busy stack leave the reading of spans to the rounds."""
 
 import asyncio
-from itertools import count
 from unittest.mock import AsyncMock
 
-import httpx
 import pytest
-from starlette.applications import Starlette
-from starlette.responses import JSONResponse
-from starlette.routing import Route
 
-from kit.stack.incidents import Clock, watched
+from kit.stack.incidents import watched
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
-from zerostate.stack.api.shared_views import SharedViews
 from zerostate.stack.derived import data
 from zerostate.stack.derived.request_counts import View
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
 
 _MINUTE = T0_NS // MINUTE_NS
-
-
-@pytest.mark.parametrize("path", ["/api/zs/errors", "/api/zs/service-graph"])
-@pytest.mark.parametrize(
-    ("is_busy", "query", "numbers"),
-    [
-        (True, "wait=false", [0, 0, 1]),
-        (True, "wait=false&maxAge=0s", [0, 1, 2]),
-        (True, "wait=true", [0, 1, 2]),
-        (False, "wait=false", [0, 1, 2]),
-    ],
-)
-def test_busy_stack_shares_a_slow_response_for_one_round(path, is_busy, query, numbers):
-    clock, computations = Clock(), count()
-
-    async def compute(_request):
-        clock.now_s += 1
-        return JSONResponse(next(computations))
-
-    routes = SharedViews(clock, int, lambda: is_busy).routes([Route(path, compute)])
-    client = httpx.AsyncClient(transport=httpx.ASGITransport(Starlette(routes=routes)))
-
-    async def number(now_s):
-        clock.now_s = now_s
-        return (await client.get(f"http://s{path}?{query}")).json()
-
-    assert [asyncio.run(number(now_s)) for now_s in (1, 20, 22)] == numbers
 
 
 @pytest.mark.parametrize(

@@ -440,3 +440,23 @@ def test_incidents_are_incomplete_until_an_import_is_evaluated(
     asyncio.run(run())
 
     assert results == [is_complete, is_complete, True]
+
+
+def test_views_are_published_after_a_round_and_never_delay_the_next(timer):
+    async def run():
+        async with _running() as (stack, evaluator, _):
+            await timer.sleeps_s.get()
+            rounds, published = evaluator.health.rounds, asyncio.Queue()
+
+            async def hang(round_s):
+                published.put_nowait(round_s)
+                await asyncio.Event().wait()
+
+            stack.analyses.scheduler.publish_next = hang
+            await timer.wake(INTERVAL_S)
+            assert await published.get() == stack.analyses.data.now_s()
+            await timer.wake(2 * INTERVAL_S)
+            assert evaluator.health.rounds == rounds + 2
+            assert published.empty()
+
+    asyncio.run(run())

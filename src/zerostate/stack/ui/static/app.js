@@ -3,7 +3,8 @@
 
 /** @import { Key } from "./base/keyboard.js" */
 /** @import { Page } from "./base/page.js" */
-import { listenForPartial, setStoredReader } from "./base/api.js";
+import { listenForAges, listenForPartial, setStoredReader } from "./base/api.js";
+import { ageListener } from "./base/data_age.js";
 import { storedReader } from "./base/evaluation.js";
 import { notice } from "./base/dom.js";
 import { listenForKeys } from "./base/keyboard.js";
@@ -52,6 +53,7 @@ async function render() {
   navigation = new AbortController();
   showWarnings({ partial: "" });
   setStoredReader(storedReader(view, navigation.signal, render));
+  listenForAges(ageListener(view, navigation.signal, render));
   const url = new URL(location.href);
   // Commands link to a job through its trace, which Jaeger can show too.
   if (url.searchParams.has("job") && routePath(url).startsWith("/trace/")) {

@@ -2,6 +2,7 @@
 // Client for the same-origin query API: Jaeger's api_v3 and /api/zs.
 
 /** @import { Link, Title } from "../../responses.js" */
+/** @import { Received } from "./data_age.js" */
 import { withPrefix } from "./prefix.js";
 
 /**
@@ -42,12 +43,22 @@ const STORED_ROUTE = /^\/api\/zs\/(errors|findings|incidents|queries)\b/;
 /** The routes that would otherwise wait until the newest requests are counted. */
 const COUNTED_ROUTE = /^\/api\/zs\/(durations|endpoints|service-graph|services)\?/;
 
+const RANGE_PARAMETER = /\b(start|end|startTimeMin|startTimeMax)=[^&]*/g;
+
 /** @type {(load: () => Promise<any>, isRefresh: boolean) => Promise<any>} */
 let readStored = (load) => load();
 
 /** @param {typeof readStored} reader Makes the current view's requests for stored results. */
 export function setStoredReader(reader) {
   readStored = reader;
+}
+
+/** @type {(received: Received) => void} */
+let onAge = () => {};
+
+/** @param {typeof onAge} listener Called for each response of the current view that may be a published one. */
+export function listenForAges(listener) {
+  onAge = listener;
 }
 
 /** @type {WeakMap<AbortSignal, number>} */
@@ -88,10 +99,30 @@ export class ApiError extends Error {
  * @returns {Promise<any>}
  */
 export function getJson(path, signal, onHeaders) {
-  if (COUNTED_ROUTE.test(path)) path += "&wait=false";
+  if (COUNTED_ROUTE.test(path)) return getPublished(path, signal, onHeaders);
   if (!STORED_ROUTE.test(path)) return requestJson("GET", path, signal, onHeaders);
-  const stored = `${path}${path.includes("?") ? "&" : "?"}wait=false`;
-  return readStored(() => requestJson("GET", stored, signal, onHeaders), maxAges.has(signal));
+  return readStored(() => getPublished(path, signal, onHeaders), maxAges.has(signal));
+}
+
+/**
+ * Like `getJson`, but accept stored results, and the response that a busy stack has published last.
+ *
+ * @type {typeof getJson}
+ */
+export function getPublished(path, signal, onHeaders) {
+  const url = `${path}${path.includes("?") ? "&" : "?"}wait=false`;
+  const ageOf = (/** @type {Headers} */ headers) => Number(headers.get("Age"));
+  const repeat = async () => {
+    let ageS = 0;
+    await requestJson("GET", url, signal, (headers) => (ageS = ageOf(headers)));
+    return ageS;
+  };
+  const listener = onAge;
+  return requestJson("GET", url, signal, (headers) => {
+    const name = path.replace(RANGE_PARAMETER, "");
+    listener({ name, ageS: ageOf(headers), isRefresh: maxAges.has(signal), repeat });
+    onHeaders?.(headers);
+  });
 }
 
 /**
@@ -239,10 +270,11 @@ export async function getOperations(service, signal) {
 /**
  * @param {URLSearchParams} query
  * @param {AbortSignal} signal
+ * @param {typeof getJson} [get]
  * @returns {Promise<Summary[]>}
  */
-export async function getSummaries(query, signal) {
-  const body = await getJson(`/api/v3/trace-summaries?${query}&query.titles=true`, signal);
+export async function getSummaries(query, signal, get = getJson) {
+  const body = await get(`/api/v3/trace-summaries?${query}&query.titles=true`, signal);
   return body.summaries ?? [];
 }
 

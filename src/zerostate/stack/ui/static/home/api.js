@@ -5,7 +5,7 @@
 /** @import { Summary } from "../base/api.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 /** @import { TraceGroup } from "./model.js" */
-import { getJson, getSummaries } from "../base/api.js";
+import { getJson, getPublished, getSummaries } from "../base/api.js";
 import { ofEnvironment, spanFilter } from "../base/queries.js";
 import { buildUrl } from "../base/timerange.js";
 import { SEPARATE_CHECKS, requestFitted } from "../services/api.js";
@@ -72,10 +72,11 @@ export function newestLoader(range, minGroups, signal, recent) {
   /** @type {Map<string, Summary>} */
   const known = new Map();
   /** @param {string} query */
-  const round = async (query, startMs = range.startMs) => {
+  const round = async (query, startMs = range.startMs, get = getPublished) => {
     const summaries = await getSummaries(
       searchParams({ ...range, startMs }, query, NEWEST_TRACES),
       signal,
+      get,
     );
     for (const summary of summaries) known.set(summary.traceId, summary);
     const kinds = groupByRoot([...known.values()]);
@@ -93,7 +94,7 @@ export function newestLoader(range, minGroups, signal, recent) {
     if (range.endMs - searchedMs >= RARE_INTERVAL_MS) {
       const startMs = Math.max(range.startMs, searchedMs - RARE_INTERVAL_MS);
       for (let count = 1; count < ROUNDS && result.preview; count += 1)
-        result = await round(excludeFrequentQuery(result.kinds, inEnvironment), startMs);
+        result = await round(excludeFrequentQuery(result.kinds, inEnvironment), startMs, getJson);
       recent.searchedMs = range.endMs;
     }
     const found = new Set(result.kinds.map(({ operation }) => operation));

@@ -5,7 +5,7 @@
 /** @import { Page } from "../base/page.js" */
 /** @import { Recent, ServiceMetrics } from "./api.js" */
 import { firingAlerts } from "../alerts/alerts.js";
-import { getJson, getServices } from "../base/api.js";
+import { getJson, getPublished, getServices } from "../base/api.js";
 import { serviceColours } from "../base/colours.js";
 import { h } from "../base/dom.js";
 import { cardUpdate, liveControl } from "../base/live.js";
@@ -113,7 +113,11 @@ function columns(page, services, recent, onEnvironments) {
   const context = { range, colour: serviceColours(services), nowMs: Date.now() };
   const { signal } = page;
   const [start, end] = [range.startMs, range.endMs].map((ms) => new Date(ms).toISOString());
-  const tasks = getTasks(new URLSearchParams({ start, end, limit: String(MAX_TASKS) }), signal);
+  const tasks = getTasks(
+    new URLSearchParams({ start, end, limit: String(MAX_TASKS) }),
+    signal,
+    getPublished,
+  );
   const taskCard = card(
     "Recent tasks",
     allLink(buildUrl("/tasks", rangeParams(range))),

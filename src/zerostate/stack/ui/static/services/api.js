@@ -15,13 +15,16 @@ import { fitSteps } from "./steps.js";
 export const SEPARATE_CHECKS = { separateHealthChecks: "true" };
 
 /**
+ * The result has `steps`, which end earlier than requested if the response is a published one.
+ *
  * @param {string} name Endpoint name.
  * @param {Steps} steps
  * @param {Record<string, string | undefined>} params
  * @param {AbortSignal} signal
  * @returns {Promise<any>}
  */
-function request(name, { startMs, endMs, stepMin, environment }, params, signal) {
+async function request(name, steps, params, signal) {
+  const { startMs, endMs, stepMin, environment } = steps;
   // The server includes the entire minute that contains `end`.
   const query = new URLSearchParams({
     start: `${startMs * 1000}`,
@@ -31,22 +34,30 @@ function request(name, { startMs, endMs, stepMin, environment }, params, signal)
   // An operation may have an empty name.
   for (const [key, value] of Object.entries({ ...params, environment }))
     if (value !== undefined) query.set(key, value);
-  return getJson(`/api/zs/${name}?${query}`, signal);
+  /** @type {string | null} */
+  let age = null;
+  const body = await getJson(
+    `/api/zs/${name}?${query}`,
+    signal,
+    (headers) => (age = headers.get("Age")),
+  );
+  if (age === null) return { ...body, steps };
+  const coveredMs = Math.min(endMs, body.end / 1000, Date.now() - Number(age) * 1000);
+  return { ...body, steps: { ...steps, startMs: body.start / 1000, endMs: coveredMs } };
 }
 
 /**
- * Like `request`, but fit the steps to the stored data. The result has them as `steps`.
+ * Like `request`, but fit the steps to the stored data.
  *
  * @type {typeof request}
  */
 export async function requestFitted(name, steps, params, signal) {
-  const response = await request(name, steps, params, signal);
-  const fitted = fitSteps(steps, response.dataStart / 1000);
+  const first = await request(name, steps, params, signal);
+  const fitted = fitSteps(first.steps, first.dataStart / 1000);
   // Steps are aligned with the end, so those of the same length are already in the response.
-  return {
-    ...(fitted.stepMin === steps.stepMin ? response : await request(name, fitted, params, signal)),
-    steps: fitted,
-  };
+  return fitted.stepMin === steps.stepMin
+    ? { ...first, steps: fitted }
+    : request(name, fitSteps(steps, first.dataStart / 1000), params, signal);
 }
 
 /**

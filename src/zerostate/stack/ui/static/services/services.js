@@ -9,7 +9,7 @@ import { h, untrustedText } from "../base/dom.js";
 import { plural } from "../base/format.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { withPrefix } from "../base/prefix.js";
-import { rangeParams, rangePicker } from "../base/timerange.js";
+import { DEFAULT_LOOKBACK, rangeParams, rangePicker } from "../base/timerange.js";
 import { getGraph } from "./api.js";
 import { emptyRangeNotice } from "./empty_range.js";
 import { environmentPicker } from "./environment.js";
@@ -27,6 +27,9 @@ import { queriesCard } from "../statements/statements.js";
 /** Points per sparkline. */
 const POINTS = 40;
 
+/** The default range has steps of a minute, which fit any stored data without a second request. */
+const DEFAULT_RANGE_POINTS = 90;
+
 /** The padding and borders of a card. */
 const CARD_INSET_PX = 34;
 
@@ -34,7 +37,8 @@ const CARD_INSET_PX = 34;
 export function show(page) {
   setTitle("Services");
   const range = readView(page.url.searchParams);
-  const data = getGraph(stepsOf(range, POINTS), page.signal);
+  const points = range.lookback === DEFAULT_LOOKBACK ? DEFAULT_RANGE_POINTS : POINTS;
+  const data = getGraph(stepsOf(range, points), page.signal);
   const filters = rangePicker(page, range);
   page.view.replaceChildren(
     h("div", { class: "view-head" }, h("h1", {}, "Services"), filters),

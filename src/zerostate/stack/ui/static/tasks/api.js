@@ -9,10 +9,11 @@ import { getJson } from "../base/api.js";
 /**
  * @param {URLSearchParams} query
  * @param {AbortSignal} signal
+ * @param {typeof getJson} [get]
  * @returns {Promise<TaskList>}
  */
-export function getTasks(query, signal) {
-  return getJson(`/api/zs/tasks?${query}`, signal);
+export function getTasks(query, signal, get = getJson) {
+  return get(`/api/zs/tasks?${query}`, signal);
 }
 
 /**
