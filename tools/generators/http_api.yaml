@@ -47,6 +47,10 @@ conventions: |
   With `maxAge` as well, errors and findings that took long to add up may be shared for up to a minute.
   Above 500 spans per second, a failure or rejection that a span's status does not show can be a round late, even with waiting.
 
+  At such rates, a *live view* returns the response that the stack has [published](../internals/derived-data.md#published-views) last, whose range ended
+  `Age` seconds ago. It is a request with `wait=false` whose range ends now, and has either no `start` or one on a whole minute. This applies to
+  the routes with `maxAge`, and to `/api/zs/tasks` and `/api/v3/trace-summaries`. `maxAge=0s` asks for a new response.
+
   ## Partial results
 
   `"partial": true` marks an incomplete result: the search timed out, segment files are damaged, a trace has too

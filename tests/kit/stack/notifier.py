@@ -69,6 +69,7 @@ class Notifier:
             news=News(reader, self.listing, self.errors, PAGE, silences.matches),
             silences=silences,
             storage_problem=lambda: self.storage_problem,
+            evaluation_problem=self.analyses.evaluator.outage,
         )
 
     def restart(self):

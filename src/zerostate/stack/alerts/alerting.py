@@ -23,19 +23,24 @@ from zerostate.stack.alerts.masking import masked
 from zerostate.stack.alerts.measurement import Measurement
 from zerostate.stack.alerts.news import RECENT_NS, Check, without_text
 from zerostate.stack.alerts.notifications import (
+    EVALUATION,
     INCIDENT,
     STORAGE,
     Notification,
     log_line,
 )
 from zerostate.stack.alerts.orphans import orphaned_alerts, orphaned_notifications
+from zerostate.stack.alerts.own_alerts import (
+    evaluation_summary,
+    own_alerts,
+    storage_summary,
+)
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.alerts.search_link import alert_path
 from zerostate.stack.alerts.sender import Post, Sender
 from zerostate.stack.alerts.silences import Silences
 from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.states import State
-from zerostate.stack.alerts.storage_alert import storage_alerts
 from zerostate.stack.alerts.topics import TOPICS, News
 from zerostate.stack.alerts.unrouted import Unrouted
 from zerostate.stack.alerts.watched_file import WatchedRules
@@ -94,6 +99,7 @@ class Alerting:
         news: News | None = None,
         silences: Silences | None = None,
         storage_problem: Callable[[], str] = str,
+        evaluation_problem: Callable[[], str] = str,
     ) -> None:
         """Restore the alert state from `directory`. Notifications link to `page_url`.
 
@@ -107,6 +113,7 @@ class Alerting:
         self.news: Final = news
         self._clock = clock or SystemClock()
         self._directory = directory
+        self._evaluation_problem = evaluation_problem
         self.availability: Final = Availability(self._clock, storage_problem)
         self.sender: Final = Sender(
             self.state_store,
@@ -176,7 +183,7 @@ class Alerting:
     async def _evaluate_rules(self) -> float:
         await self.reload(self.watched.look)
         await self.unrouted.drop_obsolete()
-        await self._check_storage()
+        await self._check_stack()
         for group in self.watched.rules.groups:
             # Align to the interval, so that evaluations are evenly spaced.
             due_ns = self._clock.wall_ns() // group.interval_ns * group.interval_ns
@@ -192,12 +199,21 @@ class Alerting:
         )
         return min([POLL_INTERVAL_S, *delays_s])
 
-    async def _check_storage(self) -> None:
-        before = self.state_store.alerts.get(STORAGE, {})
-        problem, now_ns = self.availability.problem, self._clock.wall_ns()
-        after = storage_alerts(before, problem, self._directory, now_ns)
+    async def _check_stack(self) -> None:
+        storage = storage_summary(self.availability.problem, self._directory)
+        await self._check_own(STORAGE, storage)
+        # A store that fails also stops the evaluation, and one notification suffices.
+        alerts = self.state_store.alerts.get(STORAGE, {}).values()
+        if not any(each.is_active for each in alerts):
+            await self._check_own(
+                EVALUATION, evaluation_summary(self._evaluation_problem())
+            )
+
+    async def _check_own(self, name: str, summary: str) -> None:
+        before = self.state_store.alerts.get(name, {})
+        after = own_alerts(name, before, summary, self._clock.wall_ns())
         if after != before:
-            await self._record(STORAGE, after, tuple(state_changes(before, after)))
+            await self._record(name, after, tuple(state_changes(before, after)))
 
     async def _check_news(self, name: str) -> None:
         """Report the incidents or the error groups, if that is enabled."""
@@ -256,7 +272,7 @@ class Alerting:
         return sum(
             alert.state is State.FIRING
             for rule_id, alerts in list(self.state_store.alerts.items())
-            if rule_id not in (INCIDENT, STORAGE)
+            if rule_id not in (INCIDENT, STORAGE, EVALUATION)
             for alert in alerts.values()
         )
 
@@ -399,7 +415,11 @@ class Alerting:
 
     async def _resolve_removed_rules(self) -> None:
         """Resolve the alerts of deleted rules, so that receivers do not show them forever."""
-        known = {STORAGE, *(rule.id for _, rule in self.watched.rules.rules())}
+        known = {
+            STORAGE,
+            EVALUATION,
+            *(rule.id for _, rule in self.watched.rules.rules()),
+        }
         known |= {name for name in TOPICS if TOPICS[name] in self.watched.rules.notify}
         if self.watched.rules.warnings and not self.watched.rules.destinations:
             # Once the missing secret is back, its receiver must learn of their end.

@@ -16,6 +16,7 @@ NAME_LABEL: Final = "alertname"
 
 INCIDENT: Final = "ZeroStateIncident"
 ERROR_GROUP: Final = "ZeroStateErrorGroup"
+EVALUATION: Final = "ZeroStateEvaluationFailing"
 LIMIT: Final = "ZeroStateNotificationLimit"
 STORAGE: Final = "ZeroStateStorageFailing"
 TEST: Final = "ZeroStateTest"

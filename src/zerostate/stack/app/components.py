@@ -239,6 +239,7 @@ class Components:
             news=News(reader, incidents, errors, page_url, self._silences.matches),
             silences=self._silences,
             storage_problem=self.write_path.problem,
+            evaluation_problem=self._analyses.evaluator.outage,
         )
 
     def _create_prometheus_api(self) -> PrometheusApi:

@@ -10,7 +10,7 @@ from typing import Final, final
 
 from typing_extensions import override
 
-from zerostate.errors import StoreUnavailableError, ZeroStateError
+from zerostate.errors import QueryDeadlineError, StoreUnavailableError, ZeroStateError
 from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.derived.consumer import Consumer
 from zerostate.stack.derived.data import DerivedData
@@ -37,14 +37,18 @@ from zerostate.trace_analysis.incidents.shared import decisions
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.trace_analysis.incidents.shared.thresholds import MAX_IDLE_S
 from zerostate.trace_analysis.incidents.wording import decision_log
+from zerostate.units import NS_PER_S
 
 _UPKEEP_INTERVAL_S: Final = 60
+
+_OUTAGE_S: Final = 300
+"""Without a successful round for this long, the evaluation counts as out of service."""
 
 _log: Final = logging.getLogger(__name__)
 
 
 class _State:
-    """The evaluator's in-memory copy of the incident database, which is reloaded after any error."""
+    """The evaluator's in-memory copy of the incident database, which is reloaded after any error but a timeout."""
 
     def __init__(
         self, database: Database, sources: Sources, problems: Problems, offer: Offer
@@ -56,6 +60,8 @@ class _State:
         self.accepted: dict[str, list[float]] = {}
         self.upkeep_s = -math.inf
         self.needs_scrub = False
+        self.was_interrupted = False
+        """Whether a round has timed out, perhaps before the tracker had seen its changes."""
 
     def eraser(self) -> TextEraser:
         changes = self.changes.values()
@@ -85,6 +91,7 @@ class Evaluator(Consumer):
         self._erasures = 0
         self._done_erasures = 0
         self._must_erase_text = False
+        self._evaluated_ns = data.clock.monotonic_ns()
 
     @property
     @override
@@ -129,6 +136,15 @@ class Evaluator(Consumer):
             )
         await asyncio.to_thread(self.data.database.scrub)
 
+    def outage(self) -> str:
+        """Return why no round has succeeded for minutes, or an empty string."""
+        silent_s = (self.data.clock.monotonic_ns() - self._evaluated_ns) / NS_PER_S
+        if not self.data.is_scheduled or silent_s < _OUTAGE_S:
+            return ""
+        return (
+            self.health.problem or f"a round has lasted over {_OUTAGE_S // 60} minutes"
+        )
+
     def has_expired_history(self) -> bool:
         """Return whether incidents have text of expired spans, which no deletion can find."""
         if self._state is None:
@@ -162,6 +178,11 @@ class Evaluator(Consumer):
                 # Others may have found the same damage in the meantime.
                 self.data.damage = None
                 await self._evaluate(now_s)
+        except QueryDeadlineError:
+            # Without the minutes in memory, the next round would have to read even more.
+            if self._state:
+                self._state.was_interrupted = True
+            raise
         except StoreUnavailableError:
             self._state = None
             if not self.health.rounds:
@@ -171,6 +192,7 @@ class Evaluator(Consumer):
         except BaseException:
             self._state = None
             raise
+        self._evaluated_ns = self.data.clock.monotonic_ns()
 
     async def _show_stored(self, now_s: float) -> None:
         """List the stored incidents although no round succeeds, as on a full disk."""
@@ -229,7 +251,10 @@ class Evaluator(Consumer):
             await asyncio.to_thread(
                 self.data.presence.load_services, is_erasing=is_erasing
             )
-        await self._track(state, now_s, has_changed=has_changed)
+        await self._track(
+            state, now_s, has_changed=has_changed or state.was_interrupted
+        )
+        state.was_interrupted = False
         if is_upkeep_due and not self.backlog:
             await asyncio.to_thread(self._coarsen, state, now_s)
         if state.needs_scrub:

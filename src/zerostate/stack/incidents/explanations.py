@@ -9,7 +9,7 @@ from operator import le
 from time import monotonic
 from typing import Final, NamedTuple, final
 
-from zerostate.errors import ZeroStateError
+from zerostate.errors import QueryDeadlineError, ZeroStateError
 from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.feed import RECENT_S
@@ -121,6 +121,8 @@ class StoredExplanations:
         self._arrivals: object = None
         self._earlier_arrivals: object = None
         self._awaits_signals = False
+        self._has_timed_out = False
+        self._unread_s: list[tuple[int, int]] = []
         self._deadline_s = math.inf
         self._deferred: set[int] = set()
         self.backlog = 0
@@ -187,7 +189,7 @@ class StoredExplanations:
             self._sources.arrivals(),
         )
         self._awaits_signals, self._deadline_s = False, math.inf
-        self._deferred = set()
+        self._deferred, self._has_timed_out, self._unread_s = set(), False, []
         found, explained = dict[str, Change](), dict[str, _Explained]()
         episodes, latest, incidents = list[Episode](), list[Episode](), list[Incident]()
         by_stage = defaultdict(list)
@@ -344,12 +346,35 @@ class StoredExplanations:
         episodes, is_complete = [] if query.healthy_s else failed, True
         with self._problems.isolate("the explanation of an incident"):
             query = query._replace(volume=new.volume, is_settled=is_settled)
-            episodes, is_complete = await self._episodes(query, now_s)
+            try:
+                episodes, is_complete = await self._episodes(query, now_s)
+            except QueryDeadlineError:
+                episodes, is_complete = self._while_unread(query, old, episodes), False
         self._explained_at[key] = now_s, self._archive.version(first_s, _end_s(cluster))
         if not (is_complete or is_settled):
             # Otherwise the next round would find the same inputs, and not retry.
             new = new._replace(inputs=[])
         return new._replace(episodes=episodes, is_settled=is_settled and is_complete)
+
+    def _while_unread(
+        self, query: EpisodeQuery, old: _Explained | None, unexplained: list[Episode]
+    ) -> list[Episode]:
+        """Return the episodes of a query whose spans could not be read in this round.
+
+        Only spans show whether simultaneous changes share a cause. The first is reported,
+        because changes that name a subsystem are explained first.
+        """
+        first_s, end_s = query.window_s
+        is_covered = any(
+            first_s < other_end_s and other_first_s < end_s
+            for other_first_s, other_end_s in self._unread_s
+        )
+        self._has_timed_out = True
+        episodes = old.episodes if old else []
+        episodes = episodes or ([] if is_covered else unexplained)
+        if episodes:
+            self._unread_s.append(query.window_s)
+        return episodes
 
     def _awaits_settling(
         self, key: str, old: _Explained, new: _Explained, cluster: Sequence[Change]
@@ -408,6 +433,8 @@ class StoredExplanations:
             return [] if query.healthy_s else list(
                 map(episode_without_spans, query.changes)
             ), True
+        if self._has_timed_out:
+            raise QueryDeadlineError("an earlier read of this round timed out")
         (first_s, end_s), reader = query.window_s, self._summariser.reader
         parts = await reader.window(first_s, end_s, counts, now_s)
         if query.healthy_s:

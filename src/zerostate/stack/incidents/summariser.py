@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from time import monotonic
 from typing import Final, TypeAlias, final
@@ -82,6 +83,8 @@ class Summariser:
         self._reweighted: set[int] = set()
         """The pending minutes whose spans are unchanged, but have another inferred weight."""
         self._due_spans = 0
+        self._max_minutes = sys.maxsize
+        """The limit of a batch since the last timeout. It doubles after each quick read."""
 
     @property
     def backlog(self) -> int:
@@ -176,23 +179,42 @@ class Summariser:
         self.archive.wanted = self.archive.wanted.difference(expired)
 
     async def refresh(self, now_s: float) -> bool:
-        """Summarise what has changed, newest first. Return whether anything has."""
+        """Summarise what has changed, newest first. Return whether anything has.
+
+        After a timeout, the remaining minutes are a backlog, which is read in smaller batches.
+
+        Raises:
+            QueryDeadlineError: Not even the first batch could be read.
+        """
         has_changed, deadline_s = False, math.inf
-        while (due := self._due(now_s)) and monotonic() < deadline_s:
-            batch, has_changed = self.reader.next_batch(due, self.counts), True
-            if batch[0] * 60 < now_s - LIVE_S:
-                deadline_s = min(deadline_s, monotonic() + SLICE_S)
-            # Examining the same traces again could revise their weights without end.
-            observe = None if self._reweighted.issuperset(batch) else self._observe
-            reading = await self.reader.read(batch, self.counts, observe)
-            await asyncio.to_thread(self._offer, batch, reading, self._feed)
-            await asyncio.to_thread(self._store, batch, reading.charges, now_s)
-        await self._restore(now_s, min(deadline_s, monotonic() + SLICE_S))
+        try:
+            while (due := self._due(now_s)) and monotonic() < deadline_s:
+                whole = self.reader.next_batch(due, self.counts)
+                batch, start_s = whole[-self._max_minutes :], monotonic()
+                if batch != whole or batch[0] * 60 < now_s - LIVE_S:
+                    deadline_s = min(deadline_s, start_s + SLICE_S)
+                await self._summarise(batch, now_s)
+                # The first batch may be quick only because it extends a minute in memory.
+                if has_changed and batch != whole and monotonic() < start_s + SLICE_S:
+                    self._max_minutes *= 2
+                has_changed = True
+            await self._restore(now_s, min(deadline_s, monotonic() + SLICE_S))
+        except QueryDeadlineError:
+            self._max_minutes = 1
+            if not has_changed:
+                raise
         with self._problems.isolate("the summary of log records"):
             has_changed |= await self._refresh_logs(now_s)
         has_changed |= await self._refresh_running(now_s)
         self._due(now_s)
         return has_changed
+
+    async def _summarise(self, batch: Sequence[int], now_s: float) -> None:
+        # Examining the same traces again could revise their weights without end.
+        observe = None if self._reweighted.issuperset(batch) else self._observe
+        reading = await self.reader.read(batch, self.counts, observe)
+        await asyncio.to_thread(self._offer, batch, reading, self._feed)
+        await asyncio.to_thread(self._store, batch, reading.charges, now_s)
 
     def _observe(self, spans: Spans, times_s: range) -> None:
         with CPU_LIMITER, self._problems.isolate("the inference of sampling rates"):

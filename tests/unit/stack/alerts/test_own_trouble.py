@@ -5,7 +5,7 @@ import pytest
 from kit.stack.notifier import WEBHOOK
 from kit.stack.recording import Recording
 from unit.stack.alerts.test_transitions import _INCIDENTS, _run
-from zerostate.stack.alerts.storage_alert import storage_alerts
+from zerostate.stack.alerts.own_alerts import own_alerts
 from zerostate.stack.collector.health import FULL_DISK
 
 _QUIET = f"{WEBHOOK}notify: []\n"
@@ -119,9 +119,9 @@ def test_excess_fires_in_an_incomplete_window(tmp_path):
     ("checks", "state"),
     [("xxx", "pending"), ("xxxx", "firing"), ("x...x...x...x", "pending")],
 )
-def test_storage_alert_needs_15_seconds_without_a_long_pause(tmp_path, checks, state):
+def test_storage_alert_needs_15_seconds_without_a_long_pause(checks, state):
     alerts = {}
     for number, check in enumerate(checks):
-        alerts = storage_alerts(alerts, check.strip("."), tmp_path, number * 5 * 10**9)
+        alerts = own_alerts("Own", alerts, check.strip("."), number * 5 * 10**9)
 
     assert [each.state for each in alerts.values()] == [state]

@@ -83,7 +83,7 @@ def test_incident_whose_explanation_fails_says_so(monkeypatch):
 
     incident, _ = by_start(_evaluate()[0])
 
-    assert "an internal error prevented its explanation" in incident["summary"]
+    assert "its spans could not be analysed" in incident["summary"]
     assert incident["failedRequests"] == 30
 
 

@@ -75,7 +75,7 @@ _SYMPTOMS: Final = {
     "new_error_log": 'it started to log "{template:short}"',
     "log_deviation": '{operation} {is_missing:?stopped}{is_missing:^started} logging "{template}"',
     "unfinished": "its requests started but did not end",
-    "not_explained": "an internal error prevented its explanation",
+    "not_explained": "its spans could not be analysed",
     "no_spans": "no spans remain to show more",
 }
 

@@ -1,4 +1,4 @@
-"""The alert that the stack itself cannot store spans, as on a full disk."""
+"""The alerts that the stack itself cannot store spans, or cannot evaluate them."""
 
 import os
 import socket
@@ -8,7 +8,7 @@ from typing import Final
 
 from zerostate.stack.alerts.evaluation import Alerts
 from zerostate.stack.alerts.news import pending
-from zerostate.stack.alerts.notifications import NAME_LABEL, STORAGE
+from zerostate.stack.alerts.notifications import NAME_LABEL
 from zerostate.stack.alerts.states import State, on_condition_false
 from zerostate.stack.collector.health import FULL_DISK
 from zerostate.units import NS_PER_S
@@ -23,35 +23,35 @@ _CALM_NS: Final = 300 * NS_PER_S
 """The time without the problem that ends the alert. Retention frees a full disk only briefly."""
 
 
-def storage_alerts(
-    before: Alerts, problem: str, directory: Path, now_ns: int
-) -> Alerts:
-    """Return the alert, if any, after a check. `problem` is empty if there is none."""
-    alert = before.get(STORAGE)
-    if not problem:
+def own_alerts(name: str, before: Alerts, summary: str, now_ns: int) -> Alerts:
+    """Return the alert, if any, after a check. `summary` is empty if there is no problem."""
+    alert = before.get(name)
+    if not summary:
         calm_ns = _CALM_NS if alert and alert.state is State.FIRING else _HOLD_NS
         if alert and now_ns - alert.seen_ns >= calm_ns:
             alert = on_condition_false(alert, now_ns)
-        return {STORAGE: alert} if alert else {}
+        return {name: alert} if alert else {}
     if alert is None or not alert.is_active:
-        labels = {NAME_LABEL: STORAGE, "host": socket.gethostname()}
-        return {STORAGE: pending(labels, {}, now_ns, now_ns)}
+        labels = {NAME_LABEL: name, "host": socket.gethostname()}
+        return {name: pending(labels, {}, now_ns, now_ns)}
     held_ns = alert.held_ns + min(max(0, now_ns - alert.seen_ns), _MAX_STEP_NS)
     alert = replace(alert, seen_ns=now_ns, held_ns=held_ns)
     if alert.state is State.PENDING and held_ns >= _HOLD_NS:
-        text = {"summary": _summary(problem, directory.resolve())}
         alert = replace(
             alert,
             state=State.FIRING,
             since_ns=now_ns,
             fired_ns=now_ns,
-            annotations=text,
+            annotations={"summary": summary},
         )
-    return {STORAGE: alert}
+    return {name: alert}
 
 
-def _summary(problem: str, directory: Path) -> str:
+def storage_summary(problem: str, directory: Path) -> str:
+    if not problem:
+        return ""
     if problem == FULL_DISK:
+        directory = directory.resolve()
         mounts = filter(os.path.ismount, (directory, *directory.parents))
         problem = (
             f"the disk at {next(mounts, directory)} is full. Free some space for "
@@ -59,5 +59,12 @@ def _summary(problem: str, directory: Path) -> str:
         )
     return (
         f"The stack cannot store spans, so it cannot report faults of your services: "
+        f"{problem}."
+    )
+
+
+def evaluation_summary(problem: str) -> str:
+    return problem and (
+        f"The stack cannot evaluate spans, so it cannot report faults of your services: "
         f"{problem}."
     )

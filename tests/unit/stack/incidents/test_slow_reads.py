@@ -1,0 +1,135 @@
+"""Incidents are notified although reads of the store time out."""
+
+import asyncio
+
+import pytest
+
+from kit.stack.notifier import WEBHOOK, notifier
+from kit.stack.traffic import during, traffic
+from zerostate.errors import QueryDeadlineError
+from zerostate.stack.derived.span_reader import SpanReader
+
+_INCIDENTS = f"{WEBHOOK}notify: [incidents]"
+_SLOWDOWN = during(400, 10**6, query=800)
+
+
+def _healthy(_at_s, request):
+    return request
+
+
+def _run(directory, scenario):
+    async def run():
+        async with notifier(directory, _INCIDENTS) as stack:
+            await scenario(stack)
+
+    asyncio.run(run())
+
+
+def _time_out(stack, when):
+    """Fail the reads of spans for which `when` holds, given their start and length."""
+    samples = stack.store.reader.samples
+    of_period, zero_ns = samples.of_period, stack.clock.wall_ns()
+    zero_s = zero_ns // 10**9 - stack.clock.now_s
+
+    async def read(first_ns, last_ns):
+        if when(first_ns // 10**9 - zero_s, (last_ns - first_ns) / 10**9):
+            raise QueryDeadlineError("query timed out")
+        return await of_period(first_ns, last_ns)
+
+    samples.of_period = read
+
+
+async def _play(stack, fault, until_s):
+    """Run one round for every 20 s of traffic, as the scheduler does."""
+    stack.analyses.data.is_scheduled = True
+    while (first_s := stack.clock.now_s) < until_s:
+        spans = traffic(fault, first_s=first_s, length_s=first_s + 20, rate=1)
+        await stack.store.write(spans)
+        stack.clock.now_s += 20
+        stack.alerting.availability.observe()
+        await stack.analyses.evaluator.advance()
+        await stack.tick(0)
+
+
+def _received(stack):
+    return [(each["status"], each["labels"]["alertname"]) for each in stack.alerts()]
+
+
+@pytest.mark.parametrize(
+    ("fault", "expected"),
+    [(_SLOWDOWN, [("firing", "ZeroStateIncident")]), (_healthy, [])],
+)
+def test_timeouts_do_not_feed_themselves(tmp_path, fault, expected):
+    async def scenario(stack):
+        await _play(stack, fault, 300)
+        # After a stall, the store can read little more than a minute at once.
+        _time_out(stack, lambda _, length_s: stack.clock.now_s < 440 or length_s > 100)
+        await _play(stack, fault, 640)
+        assert _received(stack) == expected
+        assert not stack.analyses.evaluator.is_behind
+
+    _run(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(
+    ("fault", "expected"),
+    [(_SLOWDOWN, [("firing", "ZeroStateIncident")]), (_healthy, [])],
+)
+def test_detection_continues_without_unreadable_minutes(tmp_path, fault, expected):
+    async def scenario(stack):
+        await _play(stack, fault, 240)
+        _time_out(stack, lambda first_s, _: first_s < 340)
+        await _play(stack, fault, 660)
+        assert _received(stack) == expected
+        assert stack.analyses.evaluator.backlog
+
+    _run(tmp_path, scenario)
+
+
+def test_change_is_notified_once_although_its_explanation_times_out(
+    tmp_path, monkeypatch
+):
+    async def time_out(*_):
+        raise QueryDeadlineError("query timed out")
+
+    async def scenario(stack):
+        with monkeypatch.context() as patch:
+            patch.setattr(SpanReader, "window", time_out)
+            await _play(stack, _SLOWDOWN, 520)
+        [alert] = stack.alerts()
+        assert alert["labels"]["cause"] == "postgresql://db:5432"
+        assert "its spans could not be analysed" in alert["annotations"]["summary"]
+        await _play(stack, _SLOWDOWN, 600)
+        [(incident, _)] = stack.analyses.evaluator.results.incidents
+        assert incident.id == alert["labels"]["id"]
+        events = [each["annotations"]["event"] for each in stack.alerts()]
+        assert events.count("opened") == 1
+        assert "closed" not in events
+
+    _run(tmp_path, scenario)
+
+
+def test_five_minutes_without_evaluation_are_notified_once(tmp_path):
+    async def scenario(stack):
+        await _play(stack, _healthy, 100)
+        _time_out(stack, lambda *_: stack.clock.now_s <= 600)
+        await _play(stack, _healthy, 380)
+        assert _received(stack) == []
+        await _play(stack, _healthy, 600)
+        [alert] = stack.alerts()
+        assert alert["annotations"]["summary"].endswith("query timed out.")
+        await _play(stack, _healthy, 960)
+        name = "ZeroStateEvaluationFailing"
+        assert _received(stack) == [("firing", name), ("resolved", name)]
+
+    _run(tmp_path, scenario)
+
+
+def test_failing_store_sends_only_its_own_alert(tmp_path):
+    async def scenario(stack):
+        stack.storage_problem = "the database is unreachable"
+        _time_out(stack, lambda *_: True)
+        await _play(stack, _healthy, 500)
+        assert _received(stack) == [("firing", "ZeroStateStorageFailing")]
+
+    _run(tmp_path, scenario)
