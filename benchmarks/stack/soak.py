@@ -2,17 +2,12 @@
 
 200 pods send 3,000 wide spans and 300 log records per second, and metrics every 15 seconds.
 The disk limits are so low that retention deletes segments after a few minutes. An alert
-rule runs, and each viewer requests the data of every view of the UI every 5 seconds.
+rule runs, and each viewer loads every page of the UI in turn, with a pause of 5 seconds.
 
-Prints one line per minute. Exits with 1 if a request failed, if the rate was not
+Prints one line per minute, and then the time of each page. Exits with 1 if a request failed, if the rate was not
 sustained, if the resident memory exceeded `MAX_MEMORY_MB`, or if it grew in the second half of
 the run. From 25 minutes on, it also compares the last ten with minutes 5 to 15, and exits
 with 1 if the CPU time or the time of a refresh has grown by more than `MAX_COST_RATIO`.
-
-`--viewer-cost` instead takes under four minutes to measure the idle memory, the CPU time
-without a viewer, and what polling findings, errors and the service graph adds to it. It
-sends no metrics. With `--against CHECKOUT`, a stack of that code receives the same traffic.
-The viewers poll one stack at a time, while the other is measured without any.
 """
 
 import argparse
@@ -25,11 +20,11 @@ import time
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote
 
+from benchmarks.support.pages import PAGES, load_page
 from benchmarks.support.servers import Server, cpu_s, running_stack
 from benchmarks.support.steady_traffic import (
     SPANS_PER_S,
@@ -53,13 +48,6 @@ MIN_RATE_RATIO = 0.98
 CONNECTIONS = 32
 REFRESH_S = 5
 
-IDLE_S = 10
-BACKLOG_S = 150
-"""After the idle time, `--viewer-cost` sends this much past traffic at full speed."""
-
-PHASE_S = 44
-"""The time in which two memtables are sealed."""
-
 RULES = """
 groups:
   - name: soak
@@ -72,14 +60,6 @@ groups:
 SERVICE, HOUR = f"service={SERVICES[0]}", "since=1h"
 OF_SERVICE = quote(f'{{ resource.service.name = "{SERVICES[0]}" && kind = server }}')
 VIEWS = {
-    "overview": (
-        f"zs/services?{HOUR}&step=1m",
-        "zs/services?since=2m",
-        f"zs/findings?{HOUR}&incidents=true&wait=false",
-        f"zs/incidents?{HOUR}&wait=false",
-        "v3/trace-summaries?{search}&query.searchDepth=100",
-    ),
-    "errors": (f"zs/errors?{HOUR}&wait=false",),
     "search": (
         f"zs/spans?{HOUR}&query.traceql={OF_SERVICE}",
         f"zs/compare?since=5m&q={OF_SERVICE}&selection={quote('{ status = error }')}",
@@ -88,8 +68,7 @@ VIEWS = {
         f"zs/traces/{{trace}}/{part}"
         for part in ("outline", "findings", "critical-path", "error-origin")
     ),
-    "services": (
-        f"zs/service-graph?{HOUR}",
+    "service": (
         f"zs/operations?{HOUR}&{SERVICE}",
         f"zs/durations?{HOUR}&{SERVICE}",
         f"zs/self-time?{HOUR}&q={OF_SERVICE}",
@@ -102,48 +81,33 @@ VIEWS = {
     "tasks": (f"zs/tasks?{HOUR}", f"zs/jobs?{HOUR}", f"zs/network?{HOUR}"),
     "status": ("zs/running", "zs/alerts", "zs/about", "zs/ledger"),
 }
+"""The requests of the pages besides the main ones."""
 
 
-class Phase(NamedTuple):
-    label: str
-    viewers: int
-    parameters: str = ""
-    length_ratio: float = 1
-
-
-ANALYSES = [f"zs/{name}?{HOUR}" for name in ("findings", "errors", "service-graph")]
-PHASES = (
-    Phase("1 viewer", 1),
-    Phase("5 viewers, maxAge as in the UI", 5, "&maxAge=5s&wait=false"),
-    Phase("5 viewers without maxAge", 5, length_ratio=0.5),
-)
-"""Another checkout runs only the first."""
-
-
-def refresh(run: Run, server: Server, paths: list[str]) -> None:
-    now = datetime.now(UTC)
-    search = "&".join(
-        f"query.startTime{name}={at:%Y-%m-%dT%H:%M:%SZ}"
-        for name, at in (("Min", now - timedelta(hours=1)), ("Max", now))
-    )
+def load_other_page(run: Run, server: Server, page: str) -> float:
     address = server.query_url.removeprefix("http://")
     connection = http.client.HTTPConnection(address, timeout=TIMEOUT_S)
-    for path in paths:
-        start_s = time.perf_counter()
-        target = "/api/" + path.format(search=search, trace=run.trace_id)
+    start_s = time.perf_counter()
+    for path in VIEWS[page]:
+        target = "/api/" + path.format(trace=run.trace_id)
         request(run, connection, target, None, {})
-        run.view_times_s.append((path, time.perf_counter() - start_s))
     connection.close()
+    return time.perf_counter() - start_s
 
 
 @contextmanager
-def viewers(run: Run, server: Server, paths: list[str], count: int) -> Iterator[None]:
+def viewers(run: Run, server: Server, count: int, pages: list[str]) -> Iterator[None]:
     """Run viewers whose refreshes are spread evenly over the interval."""
     stopped = threading.Event()
 
     def view(pause_s: float) -> None:
         while not stopped.wait(pause_s):
-            refresh(run, server, paths)
+            for page in pages:
+                if page in PAGES:
+                    time_s = load_page(run, server, page, is_refresh=len(pages) == 1)
+                else:
+                    time_s = load_other_page(run, server, page)
+                run.view_times_s.append((page, time_s))
             pause_s = REFRESH_S
 
     threads = [
@@ -213,7 +177,7 @@ def observe(run: Run, count: int) -> list[Minute]:
 
 
 def costs(minutes: list[Minute]) -> dict[str, float]:
-    """Return the mean milliseconds of each request and of a refresh, and the CPU percentage."""
+    """Return the mean milliseconds of each page and of all together, and the CPU percentage."""
     times_ms = defaultdict(list)
     for minute in minutes:
         for path, time_s in minute.view_times_s:
@@ -244,77 +208,17 @@ def has_flat_cost(minutes: list[Minute]) -> bool:
     )
 
 
-def viewer_cost(against: Path | None, phase_s: int, backlog_s: int) -> int:
-    """Print the memory, and the CPU time and response times of each phase and stack."""
-    checkouts = [None, against] if against else [None]
-    unwatched, results = defaultdict(list), defaultdict(list)
-
-    def measure(server: Server | None, phase: Phase) -> None:
-        print(f"{run.spans:,} spans sent; next: {phase.label}", file=sys.stderr)
-        before_s = {each: cpu_s(each.pid) for each in servers}
-        start_s, before_spans, run.view_times_s = time.monotonic(), run.spans, []
-        paths = [path + phase.parameters for path in ANALYSES]
-        with viewers(run, server, paths, phase.viewers):
-            time.sleep(phase_s * phase.length_ratio)
-        elapsed_s = time.monotonic() - start_s
-        rate = (run.spans - before_spans) / elapsed_s
-        times_s = [time_s for _, time_s in run.view_times_s]
-        for each in servers:
-            used_s = cpu_s(each.pid) - before_s[each]
-            if each is server:
-                results[each].append((phase.label, used_s / elapsed_s, times_s, rate))
-            else:
-                unwatched[each].append((used_s, elapsed_s))
-
-    with stacks(checkouts) as servers:
-        time.sleep(min(IDLE_S, phase_s))
-        idle_mb = {each: memory_mb(each.pid) for each in servers}
-        run = Run(servers, sends_metrics=False)
-        with traffic(run, backlog_s):
-            for server, phases in zip(servers, (PHASES, PHASES[:1]), strict=False):
-                # The first refresh fills the caches. A viewer then pauses.
-                refresh(run, server, ANALYSES)
-                time.sleep(min(REFRESH_S, phase_s))
-                for phase in phases:
-                    measure(server, phase)
-            if not against:
-                measure(None, Phase("no viewer", 0))
-        for checkout, server in zip(checkouts, servers, strict=True):
-            used_s, elapsed_s = map(sum, zip(*unwatched[server], strict=True))
-            base = used_s / elapsed_s
-            print(
-                f"{checkout or 'this checkout'}: idle {idle_mb[server]:.0f} MB,"
-                f" peak {memory_mb(server.pid, 'VmHWM'):.0f} MB\n"
-                f"  {'':32}    CPU   added  views: median    max  spans/s\n"
-                f"  {'no viewer':32} {base:6.1%}"
-            )
-            for label, share, times_s, rate in results[server]:
-                print(
-                    f"  {label:32} {share:6.1%} {share - base:7.1%}"
-                    f" {statistics.median(times_s) * 1e3:11,.0f} ms"
-                    f" {max(times_s) * 1e3:6,.0f} {rate:8,.0f}"
-                )
-    print(f"{len(run.failures)} failed requests", *run.failures[:10], sep="\n")
-    return int(bool(run.failures))
-
-
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("minutes", type=int, nargs="?", default=20)
-    parser.add_argument("--views", nargs="+", choices=VIEWS, default=list(VIEWS))
+    pages = [*PAGES, *VIEWS]
+    parser.add_argument("--views", nargs="+", choices=pages, default=pages)
     parser.add_argument("--viewers", type=int, default=1)
-    parser.add_argument("--viewer-cost", action="store_true")
-    parser.add_argument("--against", type=Path, metavar="CHECKOUT")
     parser.add_argument("--checkout", type=Path, help="run the stack of other code")
-    parser.add_argument("--phase-s", type=int, default=PHASE_S)
-    parser.add_argument("--backlog-s", type=int, default=BACKLOG_S)
     arguments = parser.parse_args()
-    if arguments.viewer_cost or arguments.against:
-        return viewer_cost(arguments.against, arguments.phase_s, arguments.backlog_s)
-    paths = [path for name in arguments.views for path in VIEWS[name]]
     with stacks([arguments.checkout]) as servers:
         run = Run(servers, connections=CONNECTIONS)
-        with traffic(run), viewers(run, servers[0], paths, arguments.viewers):
+        with traffic(run), viewers(run, servers[0], arguments.viewers, arguments.views):
             start_s = time.monotonic()
             minutes = observe(run, arguments.minutes)
             rate = run.spans / (time.monotonic() - start_s)

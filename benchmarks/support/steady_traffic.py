@@ -39,7 +39,7 @@ class Run:
     trace_id: str = ""
     """A trace whose spans have been sent."""
     view_times_s: list[tuple[str, float]] = field(default_factory=list)
-    """The path and the response time of each request."""
+    """The name and the response time of each page that a viewer has loaded."""
     failures: list[str] = field(default_factory=list)
 
 
