@@ -4,16 +4,19 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import groupby
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any, Final, Literal, TypeAlias, final
 
 from google.protobuf.message import DecodeError
+from opentelemetry.proto.common.v1.common_pb2 import KeyValue
 from opentelemetry.proto.metrics.v1.metrics_pb2 import (
     AGGREGATION_TEMPORALITY_CUMULATIVE,
     AGGREGATION_TEMPORALITY_DELTA,
     MetricsData,
 )
+from opentelemetry.proto.resource.v1 import resource_pb2
 
+from zerostate._base.caches import memoise
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.attribute_changes import (
     AttributeEdit,
@@ -40,6 +43,9 @@ CUMULATIVE: Final = AGGREGATION_TEMPORALITY_CUMULATIVE
 NO_RECORDED_VALUE: Final = 1
 """The data point flag of a staleness marker."""
 
+_CACHE_BYTES: Final = 4 * 10**6
+"""About 1,000 resources with 20 attributes."""
+
 
 @final
 class MetricOrigin:
@@ -56,6 +62,19 @@ class MetricOrigin:
         self.group_message = group
         self.scope_message = scope
 
+    @cached_property
+    def identity(self) -> bytes:
+        """The identifying fields, independent of the order of resource attributes.
+
+        With `MetricHeader.identity`, it forms the `repr` of one tuple. Stored series ids
+        are hashes of that text, so it must never change.
+        """
+        attributes, scope = (
+            sorted(self.resource.attributes, key=itemgetter(0)),
+            self.scope,
+        )
+        return f"({attributes!r}, {(scope.name, scope.version, scope.attributes)!r}, ".encode()
+
 
 @final
 class MetricHeader:
@@ -71,15 +90,9 @@ class MetricHeader:
 
     @cached_property
     def identity(self) -> bytes:
-        """The identifying fields, independent of attribute order."""
-        resource, scope = self.origin.resource, self.origin.scope
-        fields = (
-            sorted(resource.attributes, key=lambda attribute: attribute[0]),
-            (scope.name, scope.version, scope.attributes),
-            (self.message.name, self.message.unit, self.type),
-            (self.temporality, self.is_monotonic),
-        )
-        return repr(fields).encode()
+        """The fields that identify the metric within its origin."""
+        metric = self.message.name, self.message.unit, self.type
+        return f"{metric!r}, {(self.temporality, self.is_monotonic)!r})".encode()
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +128,17 @@ def attributes_of(owner: Any) -> Attributes:  # noqa: ANN401  # any message with
     return tuple(map(attribute_of, owner.attributes))
 
 
+def decode_attributes(messages: Sequence[bytes]) -> Attributes:
+    """Decode serialized ``KeyValue`` messages, or raise `OtlpDecodeError` if one is too deep."""
+    return tuple(attribute_of(KeyValue.FromString(message)) for message in messages)
+
+
+@memoise(_CACHE_BYTES)
+def _resource_attributes(message: bytes) -> Attributes:
+    # A sender repeats its resource in every export.
+    return attributes_of(resource_pb2.Resource.FromString(message))
+
+
 def number_of(message: Any) -> float:  # noqa: ANN401  # a number data point or an exemplar
     return float(message.as_int or message.as_double)
 
@@ -137,7 +161,8 @@ def decode_points(request: bytes) -> list[MetricPoint]:
     points: list[MetricPoint] = []
     for group in groups:
         resource = Resource(
-            attributes_of(group.resource), group.resource.dropped_attributes_count
+            _resource_attributes(group.resource.SerializeToString()),
+            group.resource.dropped_attributes_count,
         )
         for scope in group.scope_metrics:
             origin = MetricOrigin(resource, group, scope)

@@ -1,7 +1,7 @@
 import pytest
 
 from zerostate.stack.otlp import ValueMap
-from zerostate.stack.store.segments.format.json_text import (
+from zerostate.stack.store.model.json_text import (
     attributes_from_text,
     attributes_text,
 )

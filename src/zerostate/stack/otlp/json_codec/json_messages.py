@@ -16,7 +16,7 @@ from opentelemetry.proto.common.v1.common_pb2 import (
     KeyValue,
     KeyValueList,
 )
-from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData
+from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData, NumberDataPoint
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from zerostate.errors import OtlpDecodeError
@@ -43,6 +43,10 @@ from zerostate.stack.otlp.model import MAX_VALUE_DEPTH, id_problem
 from zerostate.stack.otlp.validation import is_valid_link
 
 _IDS: Final = ("traceId", "spanId", "parentSpanId")
+
+_PLAIN_POINT_KEYS: Final = frozenset(
+    ("attributes", "startTimeUnixNano", "timeUnixNano", "asDouble", "asInt")
+)
 
 _MAX_MESSAGE_DEPTH: Final = 100
 """Nesting of messages that protobuf's parsers accept."""
@@ -138,15 +142,41 @@ def _items(field: _Field, owner: JsonObject, depth: int, *, is_metrics: bool) ->
         return [field.parse(item, key) for item in as_values(owner, key)]
     # In an array attribute, null is an element without a value.
     items = as_values(owner, key) if item_type is AnyValue else as_list(owner, key)
-    if item_type is KeyValue:
+    if item_type is KeyValue or item_type is NumberDataPoint:
+        convert_plain = _string_attribute if item_type is KeyValue else _number_point
         return [
-            _string_attribute(item)
-            or _arguments(KeyValue, item, key, depth, is_metrics=is_metrics)
+            convert_plain(item)
+            or _arguments(item_type, item, key, depth, is_metrics=is_metrics)
             for item in items
         ]
     return [
         _arguments(item_type, item, key, depth, is_metrics=is_metrics) for item in items
     ]
+
+
+def _number_point(raw: Any) -> dict[str, Any] | None:  # noqa: ANN401  # parsed JSON
+    """Convert a valid point with only times, a value and ASCII attributes, or return None."""
+    try:
+        if not raw.keys() <= _PLAIN_POINT_KEYS or ("asInt" in raw) == (
+            "asDouble" in raw
+        ):
+            return None
+        attributes = raw.get("attributes", [])
+        arguments: dict[str, Any] = {
+            "attributes": list(map(_string_attribute, attributes)),
+            "start_time_unix_nano": to_int(
+                raw.get("startTimeUnixNano", 0), "", 0, UINT64_MAX
+            ),
+            "time_unix_nano": to_int(raw["timeUnixNano"], "", 0, UINT64_MAX),
+        }
+        if "asInt" in raw:
+            arguments["as_int"] = to_int(raw["asInt"], "", INT64_MIN, INT64_MAX)
+        else:
+            arguments["as_double"] = to_double(raw["asDouble"], "")
+    except (AttributeError, KeyError, TypeError, OtlpDecodeError):
+        return None
+    is_plain = isinstance(attributes, list) and None not in arguments["attributes"]
+    return arguments if is_plain else None
 
 
 def _string_attribute(raw: Any) -> dict[str, Any] | None:  # noqa: ANN401  # parsed JSON

@@ -42,7 +42,12 @@ def merge_points(batch: MetricBatch) -> tuple[MetricBatch, int]:
     for point in batch.entries:
         header, message = point.header, point.message
         attributes = frozenset(pair.SerializeToString() for pair in message.attributes)
-        key = header.identity, attributes, message.time_unix_nano
+        key = (
+            header.origin.identity,
+            header.identity,
+            attributes,
+            message.time_unix_nano,
+        )
         # An equal point in another `Metric` is a retry that was batched with its original.
         if headers.setdefault((key, message.SerializeToString()), header) is not header:
             continue

@@ -81,5 +81,10 @@ class Journal:
 
 def _earliest_ns(times_ns: np.ndarray) -> dict[int, int]:
     ordered_ns = np.sort(times_ns)
+    if len(ordered_ns):
+        # Most commits lie within one minute, and `unique` has a high fixed cost.
+        first_ns, last_ns = int(ordered_ns[0]), int(ordered_ns[-1])
+        if first_ns // MINUTE_NS == last_ns // MINUTE_NS:
+            return {first_ns // MINUTE_NS: first_ns}
     minutes, firsts = np.unique(ordered_ns // MINUTE_NS, return_index=True)
     return dict(zip(minutes.tolist(), ordered_ns[firsts].tolist(), strict=True))

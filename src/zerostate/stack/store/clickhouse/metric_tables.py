@@ -13,7 +13,6 @@ from zerostate.stack.otlp.metric_points import (
     DELTA,
     NO_RECORDED_VALUE,
     MetricPoint,
-    decode_points,
 )
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
 from zerostate.stack.store.clickhouse.client import Client
@@ -38,6 +37,7 @@ from zerostate.stack.store.metrics.contract import (
     check_size,
     kind_of,
 )
+from zerostate.stack.store.metrics.series import points_of
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S, Accepted
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.writing.group_commit import GroupCommitQueue, Outcome
@@ -249,7 +249,7 @@ class MetricTables:
 
     def _insert(self, bodies: list[bytes]) -> Sequence[Outcome]:
         """Insert into each table in turn. Queries ignore the duplicates of a retry."""
-        requests = list(map(decode_points, bodies))
+        requests = [[each.point for each in points_of(body)] for body in bodies]
         needed = {point.header.type for points in requests for point in points}
         if not needed.issubset(self._types()):
             create_tables(self._client, self._schema, metric_statements, self._keep_s)

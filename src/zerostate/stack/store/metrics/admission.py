@@ -2,24 +2,21 @@
 
 from collections import Counter
 from dataclasses import dataclass, field
-from hashlib import blake2b
 from itertools import chain, pairwise
 from math import isfinite
-from operator import attrgetter
 from threading import Lock
 from typing import Any, Final, Literal, TypeAlias, final
 
 from zerostate.clock import Clock
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.otlp import service_name
 from zerostate.stack.otlp.metric_points import (
     MetricHeader,
-    MetricPoint,
     decode_points,
     encode_points,
 )
 from zerostate.stack.otlp.point_addition import MAX_BUCKETS, SCALES, add_point
 from zerostate.stack.otlp.protobuf_decode import value_of
+from zerostate.stack.store.metrics.series import SeriesPoint, with_series
 from zerostate.units import NS_PER_S
 
 MAX_SERIES_PER_METRIC: Final = 10_000
@@ -43,26 +40,18 @@ _MetricKey: TypeAlias = tuple[str, str]
 """A service name and a metric name."""
 
 
-def series_id(point: MetricPoint) -> int:
-    """Return the 64-bit hash that identifies the series of a point with sorted attributes."""
-    message = point.message
-    parts = [point.header.identity]
-    parts += (attribute.SerializeToString() for attribute in message.attributes)
-    if point.header.type == "histogram":
-        parts.append(repr(list(message.explicit_bounds)).encode())
-    return int.from_bytes(blake2b(b"\0".join(parts), digest_size=8).digest())
-
-
 @dataclass(slots=True)
 class Admitted:
     """The storable part of a request.
 
     Attributes:
+        points: The points in `body`.
         merged: Points that were added to another point of the same series and time.
         message: The reason for the first rejection, for the client.
     """
 
     body: bytes = b""
+    points: list[SeriesPoint] = field(default_factory=list)
     merged: int = 0
     rejected: Counter[Rejection] = field(default_factory=Counter)
     message: str = ""
@@ -95,31 +84,31 @@ class Admission:
             OtlpDecodeError: `body` is malformed.
         """
         result = Admitted()
-        points: dict[tuple[MetricHeader, int, int], MetricPoint] = {}
-        decoded = decode_points(body)
+        points: dict[tuple[MetricHeader, int, int], SeriesPoint] = {}
+        decoded = list(with_series(decode_points(body)))
         with self._lock:
             self._expire()
             header, key = None, ("", "")
-            for point in decoded:
+            for each in decoded:
+                point, series = each.point, each.series_id
                 if point.header is not header:
                     header = point.header
-                    key = service_name(header.origin.resource), header.message.name
-                point.message.attributes.sort(key=attrgetter("key"))
-                series = series_id(point)
-                if rejection := _validate(point) or self._activate(key, series):
+                    key = each.source.service.name, header.message.name
+                if rejection := _validate(each) or self._activate(key, series):
                     result.rejected[rejection[0]] += 1
                     result.message = (
                         result.message or f"metric {key[1][:200]!r} {rejection[1]}"
                     )
                     continue
                 first = points.setdefault(
-                    (header, series, point.message.time_unix_nano), point
+                    (header, series, point.message.time_unix_nano), each
                 )
-                if first is not point:
+                if first is not each:
                     # Queries could not distinguish the two from duplicates.
-                    add_point(first.message, point.message, header.type)
+                    add_point(first.point.message, point.message, header.type)
                     result.merged += 1
-        result.body = encode_points(list(points.values()))
+        result.points = list(points.values())
+        result.body = encode_points([each.point for each in result.points])
         return result
 
     def _current_period(self) -> int:
@@ -161,8 +150,8 @@ class Admission:
         self.active_series = sum(map(len, self._active.values()))
 
 
-def _validate(point: MetricPoint) -> tuple[Rejection, str] | None:
-    header, message = point.header, point.message
+def _validate(each: SeriesPoint) -> tuple[Rejection, str] | None:
+    header, message = each.point.header, each.point.message
     if header.type == "summary":
         return "summary", "is a summary, which is not stored; export a histogram"
     if not header.message.name:
@@ -177,7 +166,8 @@ def _validate(point: MetricPoint) -> tuple[Rejection, str] | None:
     else:
         check = _check_explicit if header.type == "histogram" else _check_exponential
         problem = check(message)
-    problem = problem or _check_attributes(message)
+    if not problem and (each.attributes_text is None or message.exemplars):
+        problem = _check_attributes(message)
     return ("invalid", problem) if problem else None
 
 

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, final
 import pyarrow.compute as pc
 
 from zerostate.clock import Clock, SystemClock
-from zerostate.stack.store.metrics.admission import Admission
+from zerostate.stack.store.metrics.admission import Admission, Admitted
 from zerostate.stack.store.metrics.charts import (
     Chart,
     ChartQuery,
@@ -25,6 +25,7 @@ from zerostate.stack.store.metrics.contract import (
     Selection,
 )
 from zerostate.stack.store.metrics.curves import Curve, curves_of
+from zerostate.stack.store.metrics.series import DecodedPoints
 from zerostate.stack.store.metrics.streams import MAX_INTERVAL_NS
 from zerostate.stack.store.model.records import Accepted
 from zerostate.stack.store.model.service_identity import display_names, plain_names
@@ -37,6 +38,14 @@ _HORIZON_NS: Final = 3 * MAX_INTERVAL_NS
 
 _MAX_NAMED_SERIES: Final = 5_000
 """Series ids per query, which stays below ClickHouse's default ``max_query_size``."""
+
+_INLINE_BYTES: Final = 16 * 1024
+"""Size up to which a request is admitted on the event loop. That takes at most a few
+milliseconds for valid points, and a switch to a thread would cost as much as 20 of them."""
+
+_MAX_DECODED_BYTES: Final = 2 * 1024 * 1024
+"""Size of the requests that wait for a commit together with their decoded points, which take
+over ten times the memory. The backend decodes further requests again."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -63,6 +72,7 @@ class MetricStore:
         self._clock = clock or SystemClock()
         self._chart_slots = asyncio.Semaphore(_MAX_CONCURRENT_CHARTS)
         self.admission: Final = Admission(self._clock)
+        self._admitting_threads = self._decoded_bytes = 0
         self.stored_points = 0
         self.rejected_points: Final = Counter[str]()
 
@@ -73,10 +83,8 @@ class MetricStore:
             OtlpDecodeError: `body` is malformed; nothing was stored.
             StoreUnavailableError: The backend temporarily cannot write.
         """
-        admitted = await asyncio.to_thread(self.admission.admit, body)
-        stored = Accepted(0)
-        if admitted.body:
-            stored = await self._backend.write_protobuf(admitted.body)
+        admitted = await self._admit(body)
+        stored = await self._write(admitted) if admitted.body else Accepted(0)
         count = stored.span_count + admitted.merged
         if not stored.is_repeated:
             for reason in admitted.rejected.keys() - self.rejected_points.keys():
@@ -95,6 +103,28 @@ class MetricStore:
             admitted.message or stored.rejected_because,
             stored.is_repeated,
         )
+
+    async def _admit(self, body: bytes) -> Admitted:
+        # The event loop must not wait for the lock that a large request holds.
+        if len(body) <= _INLINE_BYTES and not self._admitting_threads:
+            return self.admission.admit(body)
+        self._admitting_threads += 1
+        try:
+            return await asyncio.to_thread(self.admission.admit, body)
+        finally:
+            self._admitting_threads -= 1
+
+    async def _write(self, admitted: Admitted) -> Accepted:
+        if self._decoded_bytes + len(admitted.body) > _MAX_DECODED_BYTES:
+            admitted.points.clear()
+            return await self._backend.write_protobuf(admitted.body)
+        body = DecodedPoints(admitted.body)
+        body.points = admitted.points
+        self._decoded_bytes += len(body)
+        try:
+            return await self._backend.write_protobuf(body)
+        finally:
+            self._decoded_bytes -= len(body)
 
     async def listing(
         self, service: str, start_ns: int, end_ns: int, environment: str = ""

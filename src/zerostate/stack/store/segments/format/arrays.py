@@ -16,7 +16,7 @@ from zerostate.stack.otlp.columns import (
     optional_strings,
 )
 from zerostate.stack.otlp.fields import Numbers
-from zerostate.stack.store.segments.format.json_text import resource_text, scope_text
+from zerostate.stack.store.model.json_text import resource_text, scope_text
 
 _CACHE_BYTES: Final = 8 * 10**6
 """Size of the resource and scope caches. Every request of a process repeats them."""

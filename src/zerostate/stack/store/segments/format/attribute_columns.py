@@ -17,6 +17,7 @@ from zerostate.stack.otlp.attribute_offsets import (
 )
 from zerostate.stack.otlp.columns import Ranges, byte_strings, valid_texts
 from zerostate.stack.otlp.fields import Numbers
+from zerostate.stack.store.model.json_text import key_text, value_text
 from zerostate.stack.store.segments.format.arrays import masked
 from zerostate.stack.store.segments.format.columns import (
     ATTRIBUTE_TYPES,
@@ -24,7 +25,6 @@ from zerostate.stack.store.segments.format.columns import (
     column_name,
     type_suffix,
 )
-from zerostate.stack.store.segments.format.json_text import key_text, value_text
 
 _SUFFIXES: Final = "".join(ATTRIBUTE_TYPES)
 _SUFFIX_BY_KIND: Final = {TEXT: "s", INT: "i", DOUBLE: "d", BOOL: "b"}

@@ -10,15 +10,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.stack.patterns import escape
+from zerostate.stack.store.model.json_text import (
+    attributes_from_text,
+    value_from_text,
+)
 from zerostate.stack.store.model.log_reading import read_attributes
 from zerostate.stack.store.segments.format.columns import (
     LOG_READINGS,
     OVERFLOW,
     attribute_key,
-)
-from zerostate.stack.store.segments.format.json_text import (
-    attributes_from_text,
-    value_from_text,
 )
 from zerostate.trace_analysis.reading.log_fields import (
     OBJECT_START,

@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 from zerostate.stack.otlp.columns import byte_strings, valid_texts
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.log_columns import LogColumns, Records
+from zerostate.stack.store.model.json_text import value_text
 from zerostate.stack.store.model.records import Operation
 from zerostate.stack.store.segments.format.arrays import (
     ids_array,
@@ -23,7 +24,6 @@ from zerostate.stack.store.segments.format.columns import (
     LOG_SCHEMA,
     OVERFLOW,
 )
-from zerostate.stack.store.segments.format.json_text import value_text
 from zerostate.stack.store.segments.format.log_readings import (
     trace_ids_of,
     with_readings,

@@ -4,34 +4,26 @@ import json
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cache
-from typing import Any, Final, final
+from itertools import groupby
+from typing import Any, Final, TypeAlias, final
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.otlp import ResourceSpans, ScopeSpans
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.groups import Counts
 from zerostate.stack.otlp.metric_points import (
-    MetricHeader,
-    MetricOrigin,
-    MetricPoint,
-    attributes_of,
-    decode_points,
     number_of,
 )
 from zerostate.stack.otlp.protobuf_decode import attribute_of
-from zerostate.stack.store.metrics.admission import series_id
-from zerostate.stack.store.model.records import Operation
-from zerostate.stack.store.model.service_identity import Service
-from zerostate.stack.store.segments.format.columns import METRIC_SCHEMA, OVERFLOW
-from zerostate.stack.store.segments.format.json_text import (
+from zerostate.stack.store.metrics.series import SeriesPoint, points_of
+from zerostate.stack.store.model.json_text import (
     attributes_text,
-    resource_text,
-    scope_text,
 )
+from zerostate.stack.store.model.records import Operation
+from zerostate.stack.store.segments.format.columns import METRIC_SCHEMA, OVERFLOW
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.format.segment_metadata import (
     Listing,
@@ -42,23 +34,36 @@ from zerostate.stack.store.segments.format.segment_metadata import (
 _TABLE_BYTES: Final = 40_000
 """The memory of Arrow's objects for a table of data points, apart from their buffers."""
 
+_ROW_BYTES: Final = 1_000
+_ROW_BYTES_PER_REQUEST_BYTE: Final = 8
+"""The memory of a point as a dictionary, and that of its buckets and exemplars."""
+
+_MAX_DEFERRED_BYTES: Final = 256 * 1024
+"""Memory up to which rows are not converted on their own. The fixed cost of a table equals
+that of about 50 points, so small commits share one when the memtable joins them."""
+
+_Row: TypeAlias = dict[str, Any]
+
 
 @final
 @dataclass(frozen=True, slots=True)
 class MetricRows:
     """Decoded data points, with the interface that a memtable needs."""
 
-    table: pa.Table
+    rows: pa.Table | list[_Row]
+    memory_bytes: int
+
+    @classmethod
+    def of_table(cls, table: pa.Table) -> "MetricRows":
+        return cls(table, int(table.get_total_buffer_size()) + _TABLE_BYTES)
 
     def __len__(self) -> int:
-        return len(self.table)
-
-    @property
-    def memory_bytes(self) -> int:
-        return int(self.table.get_total_buffer_size()) + _TABLE_BYTES
+        return len(self.rows)
 
     def starts(self) -> Numbers:
-        times: Numbers = self.table["time_ns"].to_numpy()
+        if isinstance(self.rows, list):
+            return np.array([row["time_ns"] for row in self.rows], np.uint64)
+        times: Numbers = self.rows["time_ns"].to_numpy()
         return times
 
 
@@ -66,31 +71,46 @@ def decode_metrics(
     bodies: Sequence[bytes],
 ) -> tuple[list[MetricRows], list[Counts | OtlpDecodeError]]:
     """Decode requests that passed `Admission`, and return the outcome of each."""
-    points: list[MetricPoint] = []
+    points: list[SeriesPoint] = []
     outcomes: list[Counts | OtlpDecodeError] = []
     for body in bodies:
         try:
-            decoded = decode_points(body)
+            decoded = points_of(body)
         except OtlpDecodeError as error:
             outcomes.append(error)
         else:
             outcomes.append((len(decoded), 0, ""))
             points += decoded
-    origin_fields, header_fields = cache(_origin_fields), cache(_header_fields)
-    rows = [
-        origin_fields(point.origin) | header_fields(point.header) | _point_fields(point)
-        for point in points
-    ]
-    table = pa.Table.from_pylist(rows, METRIC_SCHEMA)
-    return [MetricRows(table)] if rows else [], outcomes
+    rows: list[_Row] = []
+    for _, run in groupby(points, lambda each: each.point.header):
+        of_metric = list(run)
+        shared = _shared_fields(of_metric[0])
+        rows += (shared | _point_fields(each) for each in of_metric)
+    request_bytes = sum(map(len, bodies))
+    memory_bytes = len(rows) * _ROW_BYTES + request_bytes * _ROW_BYTES_PER_REQUEST_BYTE
+    parts = [MetricRows(rows, memory_bytes)] if rows else []
+    if parts and memory_bytes > _MAX_DEFERRED_BYTES:
+        parts = [join_metrics(parts)]
+    return parts, outcomes
 
 
 def join_metrics(parts: Sequence[MetricRows]) -> MetricRows:
-    return MetricRows(pa.concat_tables(part.table for part in parts).combine_chunks())
+    return MetricRows.of_table(_table_of(parts))
+
+
+def _table_of(parts: Sequence[MetricRows]) -> pa.Table:
+    tables: list[pa.Table] = []
+    for is_list, run in groupby(parts, lambda part: isinstance(part.rows, list)):
+        if is_list:
+            rows = [row for part in run for row in part.rows]
+            tables.append(pa.Table.from_pylist(rows, METRIC_SCHEMA))
+        else:
+            tables += (part.rows for part in run)
+    return pa.concat_tables(tables).combine_chunks()
 
 
 def metric_segment(parts: Sequence[MetricRows]) -> Segment:
-    table = join_metrics(parts).table
+    table = _table_of(parts)
     # The points of a series compress much better next to each other.
     order = pc.sort_indices(table, [("series", "ascending"), ("time_ns", "ascending")])
     return metric_segment_of(table.take(order))
@@ -123,22 +143,15 @@ def metric_segment_of(table: pa.Table) -> Segment:
     )
 
 
-def _origin_fields(origin: MetricOrigin) -> dict[str, Any]:
-    service = Service.of(origin.resource)
-    group_url, scope_url = (
-        message.schema_url for message in (origin.group_message, origin.scope_message)
-    )
+def _shared_fields(first: SeriesPoint) -> _Row:
+    """Return the fields that all points of a metric share."""
+    header, source = first.point.header, first.source
     return {
-        "service": service.name,
-        "namespace": service.namespace,
-        "environment": service.environment,
-        "resource": resource_text(ResourceSpans(origin.resource, (), group_url)),
-        "scope": scope_text(ScopeSpans(origin.scope, (), scope_url)),
-    }
-
-
-def _header_fields(header: MetricHeader) -> dict[str, Any]:
-    return {
+        "service": source.service.name,
+        "namespace": source.service.namespace,
+        "environment": source.service.environment,
+        "resource": source.resource_text,
+        "scope": source.scope_text,
         "name": header.message.name,
         "unit": header.message.unit,
         "description": header.message.description,
@@ -148,14 +161,14 @@ def _header_fields(header: MetricHeader) -> dict[str, Any]:
     }
 
 
-def _point_fields(point: MetricPoint) -> dict[str, Any]:
-    message, metric_type = point.message, point.header.type
+def _point_fields(each: SeriesPoint) -> _Row:
+    message, metric_type = each.point.message, each.point.header.type
     fields = {
-        "series": series_id(point),
+        "series": each.series_id,
         "time_ns": message.time_unix_nano,
         "start_time_ns": message.start_time_unix_nano,
         "flags": message.flags,
-        OVERFLOW: attributes_text(attributes_of(message)),
+        OVERFLOW: each.attributes_text,
         "exemplars": list(map(_exemplar, message.exemplars)),
     }
     if metric_type in {"gauge", "sum"}:

@@ -6,16 +6,16 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate.stack.store.segments.format.columns import (
-    LOG_READINGS,
-    OVERFLOW,
-    attribute_key,
-)
-from zerostate.stack.store.segments.format.json_text import (
+from zerostate.stack.store.model.json_text import (
     attributes_from_text,
     key_text,
     member_text,
     value_text,
+)
+from zerostate.stack.store.segments.format.columns import (
+    LOG_READINGS,
+    OVERFLOW,
+    attribute_key,
 )
 from zerostate.stack.store.segments.format.log_table import log_segment_of
 from zerostate.stack.store.segments.format.segment import Segment

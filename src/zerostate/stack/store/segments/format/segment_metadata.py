@@ -8,12 +8,12 @@ from sys import getsizeof
 from typing import Final, Generic, TypeVar
 
 from zerostate._base.caches import memoise
-from zerostate.stack.store.model.records import Operation
-from zerostate.stack.store.segments.format.columns import attribute_key
-from zerostate.stack.store.segments.format.json_text import (
+from zerostate.stack.store.model.json_text import (
     resource_from_text,
     scope_from_text,
 )
+from zerostate.stack.store.model.records import Operation
+from zerostate.stack.store.segments.format.columns import attribute_key
 from zerostate.stack.traceql.syntax import Attribute, Scope
 
 _MAX_CHARS: Final = 65_536

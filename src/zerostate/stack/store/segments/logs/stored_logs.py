@@ -6,9 +6,9 @@ from typing import Any
 
 from zerostate.stack.otlp.log_model import LogRecord
 from zerostate.stack.store.context.result_memory import reserve
+from zerostate.stack.store.model.json_text import value_from_text
 from zerostate.stack.store.model.logs import StoredLog
 from zerostate.stack.store.segments.format.columns import LOG_COLUMNS
-from zerostate.stack.store.segments.format.json_text import value_from_text
 from zerostate.stack.store.segments.read.stored_spans import (
     RECORD_BYTES,
     attributes_of,

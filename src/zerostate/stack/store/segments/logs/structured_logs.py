@@ -9,6 +9,7 @@ from sqlglot import exp, select
 
 from zerostate.stack.otlp import AnyValue, LogRecord, ValueMap
 from zerostate.stack.patterns import compile_pattern
+from zerostate.stack.store.model.json_text import key_text, value_text
 from zerostate.stack.store.model.log_patterns import (
     documents_of,
     field_pattern,
@@ -18,7 +19,6 @@ from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.queries.expressions import call, joined
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.columns import OVERFLOW, column_name
-from zerostate.stack.store.segments.format.json_text import key_text, value_text
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.trace_analysis.reading.log_fields import OBJECT_START

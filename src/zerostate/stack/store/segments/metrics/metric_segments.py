@@ -25,14 +25,14 @@ from zerostate.stack.store.metrics.contract import (
     kind_of,
 )
 from zerostate.stack.store.model.attribute_text import attribute_text
+from zerostate.stack.store.model.json_text import (
+    attributes_from_text,
+    resource_from_text,
+)
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S, Operation
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.engine import Engine
-from zerostate.stack.store.segments.format.json_text import (
-    attributes_from_text,
-    resource_from_text,
-)
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.substore import Substore
 from zerostate.stack.store.segments.write.signal import DATA_POINTS

@@ -5,8 +5,8 @@ from typing import Final
 
 from sqlglot import exp
 
+from zerostate.stack.store.model.json_text import key_text
 from zerostate.stack.store.queries.expressions import Test, call, not_null
-from zerostate.stack.store.segments.format.json_text import key_text
 from zerostate.stack.traceql.syntax import Type
 
 _JSON_TYPES: Final = {

@@ -16,10 +16,10 @@ from sqlglot import exp
 
 from zerostate._base.caches import LruCache, deep_size_bytes
 from zerostate.stack.otlp import AnyValue, Attributes
-from zerostate.stack.store.queries.expressions import call
-from zerostate.stack.store.segments.format.json_text import (
+from zerostate.stack.store.model.json_text import (
     scope_from_text,
 )
+from zerostate.stack.store.queries.expressions import call
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.read.tag_filter import parse_resource

@@ -7,6 +7,7 @@ from typing import Any, Final, TypeAlias
 from sqlglot import exp, select
 
 from zerostate.stack.store.evaluation.series import MAX_LABEL_CHARS
+from zerostate.stack.store.model.json_text import key_text
 from zerostate.stack.store.queries.attribute_rows import (
     KEY,
     NUMBER,
@@ -17,7 +18,6 @@ from zerostate.stack.store.queries.attribute_rows import (
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.queries.expressions import call
 from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
-from zerostate.stack.store.segments.format.json_text import key_text
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.read.json_sql import (
     SCALARS,

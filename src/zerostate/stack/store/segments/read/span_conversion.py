@@ -20,6 +20,11 @@ from zerostate.stack.store.capabilities.period_sample import (
     dictionary_of,
     recoded,
 )
+from zerostate.stack.store.model.json_text import (
+    resource_from_text,
+    scope_from_text,
+    value_from_text,
+)
 from zerostate.stack.store.queries.span_facts import SPAN_KEYS, Readers
 from zerostate.stack.store.queries.span_samples import (
     Converted,
@@ -29,11 +34,6 @@ from zerostate.stack.store.queries.span_samples import (
 )
 from zerostate.stack.store.segments.format.arrays import masked
 from zerostate.stack.store.segments.format.columns import OVERFLOW, column_name
-from zerostate.stack.store.segments.format.json_text import (
-    resource_from_text,
-    scope_from_text,
-    value_from_text,
-)
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.table import span_table
 from zerostate.stack.store.segments.rollups.span_columns import (

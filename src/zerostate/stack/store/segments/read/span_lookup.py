@@ -16,6 +16,7 @@ from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.context.cancellation import check_deadline
 from zerostate.stack.store.context.result_memory import attempt, reserve
 from zerostate.stack.store.evaluation.matching import deduplicate_and_sort
+from zerostate.stack.store.model.json_text import scope_from_text
 from zerostate.stack.store.model.records import StoredSpan, Trace
 from zerostate.stack.store.model.summaries import TitleSpan
 from zerostate.stack.store.queries.titles import (
@@ -28,7 +29,6 @@ from zerostate.stack.store.queries.titles import (
 )
 from zerostate.stack.store.segments.engine import Engine, UnreadableError
 from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
-from zerostate.stack.store.segments.format.json_text import scope_from_text
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.read.id_conditions import id_in, trace_id_in
 from zerostate.stack.store.segments.read.segment_cache import matching_indices

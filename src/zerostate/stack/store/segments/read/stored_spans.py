@@ -17,17 +17,17 @@ from zerostate.stack.otlp import (
     service_name,
 )
 from zerostate.stack.store.context.result_memory import reserve
+from zerostate.stack.store.model.json_text import (
+    attributes_from_text,
+    resource_from_text,
+    scope_from_text,
+    value_from_text,
+)
 from zerostate.stack.store.model.records import SpanOrigin, StoredSpan
 from zerostate.stack.store.segments.format.columns import (
     OVERFLOW,
     SPAN_SCHEMA,
     attribute_key,
-)
-from zerostate.stack.store.segments.format.json_text import (
-    attributes_from_text,
-    resource_from_text,
-    scope_from_text,
-    value_from_text,
 )
 from zerostate.stack.store.segments.read.table_rows import SparseColumn
 

@@ -8,15 +8,15 @@ from typing import Final, TypeAlias, final
 from sqlglot import exp
 
 from zerostate._base.caches import memoise
-from zerostate.stack.store.queries.expressions import not_null
-from zerostate.stack.store.segments.format.bloom_filter import value_hash
-from zerostate.stack.store.segments.format.columns import OVERFLOW, column_name
-from zerostate.stack.store.segments.format.json_text import (
+from zerostate.stack.store.model.json_text import (
     key_text,
     resource_from_text,
     scope_from_text,
     value_text,
 )
+from zerostate.stack.store.queries.expressions import not_null
+from zerostate.stack.store.segments.format.bloom_filter import value_hash
+from zerostate.stack.store.segments.format.columns import OVERFLOW, column_name
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_metadata import SegmentLabels
 from zerostate.stack.traceql.tags import TagCondition

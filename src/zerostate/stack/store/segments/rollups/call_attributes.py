@@ -7,8 +7,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from zerostate.stack.store.model.json_text import value_from_text
 from zerostate.stack.store.segments.format.columns import OVERFLOW, column_name
-from zerostate.stack.store.segments.format.json_text import value_from_text
 from zerostate.stack.store.segments.rollups.rollup import Numbers
 from zerostate.stack.store.segments.rollups.span_columns import encoded, unique_inverse
 from zerostate.trace_analysis.reading.call_peers import AUTHORITY_PATTERN, Peer

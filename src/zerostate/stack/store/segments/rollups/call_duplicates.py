@@ -3,7 +3,7 @@
 import numpy as np
 import pyarrow as pa
 
-from zerostate.stack.store.segments.format.json_text import scope_from_text
+from zerostate.stack.store.model.json_text import scope_from_text
 from zerostate.stack.store.segments.rollups.rollup import Numbers
 from zerostate.stack.store.segments.rollups.span_columns import encoded, unique_inverse
 from zerostate.trace_analysis.reading.calls import is_driver_step

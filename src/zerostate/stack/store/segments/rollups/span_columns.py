@@ -7,9 +7,9 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from zerostate._base.caches import memoise
+from zerostate.stack.store.model.json_text import resource_from_text
 from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.stack.store.segments.format.json_text import resource_from_text
 
 _CACHE_BYTES: Final = 8 * 10**6
 """Size of the resource cache. Successive segments mostly share their resources."""
