@@ -54,6 +54,7 @@ COMPOSE_FILES = [
         "zerostate.yml",
         "zerostate-tls.yml",
         "zerostate-clickhouse.yml",
+        "zerostate-receivers.yml",
     )
 ]
 SERVICES = {
@@ -183,4 +184,6 @@ def test_readme_lists_all_ports_and_containers() -> None:
 
     assert {int(port) for port in re.findall(r"127\.0\.0\.1:(\d+)", readme)} == ports
     for spec in SERVICES.values():
-        assert f"`{spec['container_name']}`" in readme
+        # Compose names the containers of a service with replicas.
+        if "replicas" not in spec.get("deploy", {}):
+            assert f"`{spec['container_name']}`" in readme

@@ -82,7 +82,8 @@ def test_pod_starts_stores_and_imports_on_a_read_only_root(tmp_path):
 
 
 def test_readme_documents_every_combination_of_compose_overrides():
-    assert len(COMPOSE_OPTIONS) == 1 + 2**2
+    # The Collector; TLS and ClickHouse in any combination; receivers.
+    assert len(COMPOSE_OPTIONS) == 1 + 2**2 + 1
 
 
 @pytest.mark.parametrize("options", COMPOSE_OPTIONS)
@@ -118,6 +119,11 @@ def test_compose_combination_keeps_the_settings_of_every_file(options):
         expected |= credentials | {
             "ZEROSTATE_STORE": "clickhouse://clickhouse:8123/default"
         }
+    if "receivers" in options:
+        receiver = services["receiver"]
+        assert receiver["environment"] == expected | {"ZEROSTATE_RECEIVE_ONLY": "1"}
+        assert receiver["image"] == services["zerostate"]["image"]
+        assert not receiver.keys() & {"ports", "volumes", "container_name"}
     stack = services["zerostate"]
     assert {
         name: value for name, value in stack["environment"].items() if value

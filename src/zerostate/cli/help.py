@@ -24,8 +24,8 @@ _SECTIONS: Final = {
 
 _UP_SECTIONS: Final = {
     "Addresses": "host otlp_http otlp_grpc ui cors_origin",
-    "Storage and retention": "data store read_only keep keep_incidents max_disk"
-    " max_log_disk max_metric_disk max_spans",
+    "Storage and retention": "data store receive_only read_only keep keep_incidents"
+    " max_disk max_log_disk max_metric_disk max_spans",
     "Processing and alerts": "config alerts memory_limit",
     "TLS and tokens": "tls_cert tls_key tls_client_ca require_tokens open_otlp open_all",
     "Proxy and single sign-on": "public_url trusted_proxy user_header triage_user"

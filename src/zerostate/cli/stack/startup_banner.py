@@ -64,7 +64,14 @@ def report_ready(
         _log.info("ready", extra=fields)
         return
     token = urls.token if shows_token and urls.token else PLACEHOLDER
-    lines = ready_lines(urls, storage, access_lines, token, public_url)
+    lines = ready_lines(
+        urls,
+        storage,
+        access_lines,
+        token,
+        public_url,
+        receive_only=settings.receive_only,
+    )
     print_text(lines)
 
 
@@ -92,21 +99,26 @@ def ready_lines(
     access_lines: Iterable[str] = (),
     token: str = PLACEHOLDER,
     public_url: str = "",
+    *,
+    receive_only: bool = False,
 ) -> list[str]:
     receivers = [
         f"{url} (OTLP over {protocol})"
         for url, protocol in ((urls.otlp_http, "HTTP"), (urls.otlp_grpc, "gRPC"))
         if url
     ]
+    purpose = "Health, metrics" if receive_only else "Web UI"
+    # The doctor reads its trace back from the same stack.
+    test = [] if receive_only else [f"Test with        {doctor_command(urls, token)}"]
     return [
-        f"Web UI           {f'{public_url}/' if public_url else urls.ui}",
+        f"{purpose:17}{f'{public_url}/' if public_url else urls.ui}",
         *([f"                 {urls.ui} (without the proxy)"] if public_url else []),
         f"Send traces to   {receivers[0]}",
         *(f"                 {receiver}" for receiver in receivers[1:]),
         f"Storage          {storage}",
         *_oldest_trace_lines(urls.oldest_ns),
         *([f"Retention        {urls.retention}"] if urls.retention else []),
-        f"Test with        {doctor_command(urls, token)}",
+        *test,
         *access_lines,
         "Press Ctrl-C to stop.",
     ]

@@ -265,6 +265,15 @@ def up(
             envvar=STORE_VARIABLE,
         ),
     ] = "",
+    receive_only: Annotated[
+        bool,
+        option(
+            "--receive-only",
+            "Only write to --store. Another stack on that database serves queries,"
+            " evaluates incidents and notifies.",
+            envvar="ZEROSTATE_RECEIVE_ONLY",
+        ),
+    ] = False,
     alerts: Annotated[
         Path | None,
         option(

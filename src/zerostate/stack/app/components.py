@@ -98,6 +98,10 @@ class WritePath:
             return self._store.server_problem()
         return problem
 
+    def limit_with(self, overload: Overload) -> None:
+        self.writer.on_stall = overload.note_rejection
+        self.ingest.admit = overload.admit
+
     def receivers(
         self, tokens: Tokens, audit: AuditLog | None, descriptors: DescriptorBudget
     ) -> Receivers:
@@ -126,7 +130,8 @@ class WritePath:
         processors = RunningProcessors(self._configuration.pipelines, receiver)
         if self._config.read_only or not processors.is_storing:
             return start
-        return RunningIntake(self.running, start, processors.process)
+        running = None if self._config.receive_only else self.running
+        return RunningIntake(running, start, processors.process)
 
     def _free_bytes(self) -> int:
         if self._config.store:
@@ -222,8 +227,7 @@ class Components:
             self._analyses.scheduler.is_lagging,
             self._analyses.data.sources.rejections_s,
         )
-        self.write_path.writer.on_stall = overload.note_rejection
-        self.write_path.ingest.admit = overload.admit
+        self.write_path.limit_with(overload)
         return overload
 
     def _create_alerting(self, rules: WatchedRules) -> Alerting:

@@ -21,6 +21,10 @@ from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
 from zerostate.stack.alerts import WatchedRules
 from zerostate.stack.app.components import Components
 from zerostate.stack.app.listeners import Listeners, open_listeners
+from zerostate.stack.app.receive_only import (
+    ReceivingComponents,
+    refuse_per_process_components,
+)
 from zerostate.stack.app.receivers import Receivers
 from zerostate.stack.app.saved_retention import (
     describe_retention,
@@ -109,6 +113,8 @@ class _Stack:
         rules = WatchedRules(config.alerts)
         file = config.pipelines
         configuration = read_configuration(file) if file else DEFAULT_CONFIGURATION
+        if config.receive_only:
+            refuse_per_process_components(configuration)
         for warning in configuration.left_out:
             _log.warning("%s: %s", config.pipelines, warning)
         async with AsyncExitStack() as resources:
@@ -120,7 +126,11 @@ class _Stack:
                 ensure_temporary_directory(config.data_dir)
                 restrict_token_file(config.data_dir)
             store = open_store(
-                config.store, config.data_dir, config.bounds, read_only=config.read_only
+                config.store,
+                config.data_dir,
+                config.bounds,
+                read_only=config.read_only,
+                receive_only=config.receive_only,
             )
             resources.push_async_callback(store.aclose)
             save_retention(config)
@@ -138,7 +148,11 @@ class _Stack:
     ) -> None:
         tokens = Tokens(self._config.data_dir / TOKENS_FILE)
         urls = self._urls(store, listeners, tokens)
-        components = Components(self._config, store, rules, configuration, urls)
+        components = (
+            ReceivingComponents(self._config, store, configuration)
+            if self._config.receive_only
+            else Components(self._config, store, rules, configuration, urls)
+        )
         descriptors = _descriptor_budget()
         receivers = components.write_path.receivers(tokens, self._audit, descriptors)
         servers = [
@@ -155,7 +169,7 @@ class _Stack:
 
     def _web_servers(
         self,
-        components: Components,
+        components: Components | ReceivingComponents,
         listeners: Listeners,
         tokens: Tokens,
         descriptors: DescriptorBudget,

@@ -59,6 +59,7 @@ class StackOptions:
     audit_log: Path | None
     memory_limit: str = ""
     notify_user: Sequence[str] | None = None
+    receive_only: bool = False
 
     def to_config(
         self,
@@ -96,6 +97,7 @@ class StackOptions:
             retention=retention,
             memory_limit_bytes=parse_memory_limit(self.memory_limit),
             read_only=self.read_only,
+            receive_only=self.receive_only,
             store=StoreAddress.parse(self.store) if self.store else None,
             alerts=self.alerts,
             pipelines=self.config,

@@ -82,6 +82,9 @@ class StackConfig:
     read_only: bool = False
     """Serve queries only, and change no file in `data_dir`."""
 
+    receive_only: bool = False
+    """Only write to `store`, and leave queries, evaluation and maintenance to another stack."""
+
     store: StoreAddress | None = None
     """A database server that stores spans instead of `data_dir`, with its own limits."""
 
@@ -152,6 +155,7 @@ class StackConfig:
                 "read_only: --read-only cannot be used with --store, --alerts or "
                 "--config, which write; remove them and their variables"
             )
+        problems += self._receive_only_problems()
         problems += [
             f"cors_origins: {problem}" for problem in origin_problems(self.cors_origins)
         ]
@@ -178,6 +182,20 @@ class StackConfig:
     def is_chosen(self, name: str) -> bool:
         """Return whether the field `name` was set explicitly or differs from its default."""
         return name in self.chosen or getattr(self, name) != _DEFAULTS[name]
+
+    def _receive_only_problems(self) -> list[str]:
+        problems = []
+        if self.receive_only and not self.store:
+            problems.append(
+                "receive_only: --receive-only requires --store, because no other stack "
+                "can read the local store; specify a ClickHouse database"
+            )
+        if self.receive_only and self.alerts:
+            problems.append(
+                "receive_only: --receive-only cannot be used with --alerts, because it "
+                "evaluates no rules; give the file to the evaluating stack"
+            )
+        return problems
 
     def _duplicate_port_problems(self) -> list[str]:
         option_of: dict[int, str] = {}

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import Final, final
 
 from zerostate.stack.otlp import TraceBatch
@@ -22,6 +23,11 @@ _LOGFIRE: Final = b"logfire."
 
 _LOG_MARKERS: Final = (HEARTBEAT_KEY.encode(), PROBE_KEY.encode())
 
+_REFUSAL: Final = (
+    "running spans are not tracked by a stack with --receive-only; to see them, "
+    "export to the evaluating stack"
+)
+
 
 @final
 class RunningIntake:
@@ -30,13 +36,15 @@ class RunningIntake:
     A request is parsed only if a substring search suggests that it has reports.
 
     Args:
+        running: None if no query could read the table. Reports are then dropped, and
+            the sender is told why.
         writer: Receives the finished spans.
         process: Applies the pipelines' processors to a request and returns the results.
     """
 
     def __init__(
         self,
-        running: RunningSpans,
+        running: RunningSpans | None,
         writer: ProtobufWriter,
         process: Callable[[bytes], Awaitable[list[bytes]]],
     ) -> None:
@@ -60,8 +68,13 @@ class RunningIntake:
         accepted = Accepted(0)
         if reports.rest is not None:
             accepted = await self._writer.write_protobuf(reports.rest)
+        if self._running is None:
+            reason = _REFUSAL if reports.traces.resource_spans else ""
+            return replace(
+                accepted, rejected_because=accepted.rejected_because or reason
+            )
         self._running.finish(reports.ended)
-        await self._record(reports)
+        await self._record(self._running, reports)
         return accepted
 
     def may_have_heartbeats(self, body: bytes) -> bool:
@@ -76,26 +89,31 @@ class RunningIntake:
             heartbeats, and a message for the client.
         """
         reports = await asyncio.to_thread(split_heartbeats, body)
+        if self._running is None:
+            # The library sends no heartbeats after this response to its probe.
+            is_refused = reports.is_probe or reports.traces.resource_spans
+            message = _REFUSAL if is_refused else reports.problem
+            return reports.rest, reports.malformed, message
         # First, because a filter may drop the final state of a span.
         for key in reports.ended:
             self._running.end(key)
-        await self._record(reports)
+        await self._record(self._running, reports)
         message = reports.problem or (PROBE_RESPONSE if reports.is_probe else "")
         return reports.rest, reports.malformed, message
 
-    async def _record(self, reports: Reports) -> None:
+    async def _record(self, running: RunningSpans, reports: Reports) -> None:
         if not reports.traces.resource_spans:
             return
         for body in await self._process(reports.traces.SerializeToString()):
             spans = await asyncio.to_thread(separate_spans, body)
-            now_ns = self._running.clock.wall_ns()
+            now_ns = running.clock.wall_ns()
             for key, service, elapsed_ns, payload in spans:
                 if payload is None:
-                    self._running.dropped += 1
+                    running.dropped += 1
                     continue
                 interval_ns = reports.intervals_ns.get(key, 0)
                 entry = SpanReport(
                     key, payload, service, elapsed_ns, interval_ns, now_ns
                 )
                 entry.is_ended = key in reports.ended
-                self._running.report(entry)
+                running.report(entry)

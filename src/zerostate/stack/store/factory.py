@@ -78,10 +78,12 @@ def open_store(
     bounds: StoreBounds,
     *,
     read_only: bool = False,
+    receive_only: bool = False,
 ) -> Store:
     """Open the store at `address`, or the embedded store in `path` if it is None.
 
-    Blocking; does not need an event loop.
+    Blocking; does not need an event loop. With `receive_only`, a database is left to
+    the maintenance of other stacks.
 
     Raises:
         ModuleNotFoundError: The client library for `address` is not installed.
@@ -96,4 +98,4 @@ def open_store(
         ClickHouseStore,
     )
 
-    return ClickHouseStore.open(address, bounds.keep_s)
+    return ClickHouseStore.open(address, bounds.keep_s, maintains=not receive_only)

@@ -38,6 +38,9 @@ class Maintenance:
         self.problem = ""
         """The reason why the last probe of the server failed, or an empty string."""
 
+        self.only_probes = False
+        """Whether `run` takes no lease, and leaves the views to other stacks."""
+
         self._client = client
         self._views = views
         self._rollups = Rollups(client, schema, views)
@@ -79,9 +82,10 @@ class Maintenance:
                 tasks.create_task(
                     repeat("clickhouse_probe", self._monitor, _PROBE_INTERVAL_S)
                 )
-                tasks.create_task(
-                    repeat("clickhouse_views", self._maintain, _REFRESH_INTERVAL_S)
-                )
+                if not self.only_probes:
+                    tasks.create_task(
+                        repeat("clickhouse_views", self._maintain, _REFRESH_INTERVAL_S)
+                    )
         finally:
             self._is_closed = True
 
@@ -134,7 +138,7 @@ class Maintenance:
         except TimeoutError:
             self.problem = f"ClickHouse did not respond in {_PROBE_TIMEOUT_S} s"
         self.problem = await probe
-        if self._views.exist and not self.problem:
+        if self._views.exist and not (self.problem or self.only_probes):
             # `step` reports the same failures.
             with suppress(ZeroStateError):
                 await asyncio.to_thread(self._renew)

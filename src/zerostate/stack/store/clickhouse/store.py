@@ -83,12 +83,18 @@ class ClickHouseStore:
 
     @classmethod
     def open(
-        cls, address: StoreAddress, keep_s: float, *, create_views: bool = True
+        cls,
+        address: StoreAddress,
+        keep_s: float,
+        *,
+        create_views: bool = True,
+        maintains: bool = True,
     ) -> "ClickHouseStore":
         """Connect and create any missing tables, with a TTL of `keep_s`.
 
-        Without `create_views`, missing views are left to `tend`. This method blocks and
-        does not need an event loop.
+        Without `create_views`, missing views are left to `tend`. Without `maintains`,
+        they are left to other instances, and `tend` only probes the server. This method
+        blocks and does not need an event loop.
 
         Raises:
             StoreUnavailableError: The server is unreachable or rejects a statement.
@@ -98,8 +104,9 @@ class ClickHouseStore:
             schema = prepare(client, address.database, keep_s)
             cluster = engine_of(client, address.database, TRACES).cluster
             store = cls(client, replace(schema, cluster=cluster), keep_s)
+            store.maintenance.only_probes = not maintains
             store.views.inspect()
-            if create_views:
+            if create_views and maintains:
                 store.maintenance.create_views()
         except BaseException:
             client.close()
