@@ -172,7 +172,7 @@ def test_idle_calls_do_not_block_other_clients():
         assert ledger.stored_spans == 3
         assert ledger.refused_requests["too_slow"] > 0
         assert error.code() == grpc.StatusCode.UNAVAILABLE
-        assert _retry_delay_s(error) == 1
+        assert _retry_delay_s(error) == 2
 
     asyncio.run(run())
 
@@ -190,7 +190,7 @@ def test_calls_above_limit_get_retryable_error_and_are_counted():
             assert await first == b""
             assert await export(_OTHER_BODY, timeout=_TIMEOUT_S) == b""
         assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
-        assert _retry_delay_s(caught.value) == 1
+        assert _retry_delay_s(caught.value) == 2
         assert ledger.refused_requests == {"busy": 1}
         assert ledger.stored_spans == 2
 

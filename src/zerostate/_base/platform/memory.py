@@ -19,6 +19,11 @@ else:
 
 _CGROUPS: Final = Path("/sys/fs/cgroup")
 _OWN_CGROUPS: Final = Path("/proc/self/cgroup")
+_LIMIT_FILES: Final = (
+    ("", "memory.max"),
+    ("", "memory.high"),
+    ("memory", "memory.limit_in_bytes"),
+)
 
 
 @cache
@@ -63,13 +68,14 @@ def _cgroup_limits_bytes() -> Iterator[int]:
     """Yield the limits of the process's cgroup and of its ancestors, in version 2 or 1.
 
     A container usually sees its cgroup as the root, whereas a systemd service does not.
+    Above ``memory.high``, the kernel throttles the process instead of killing it.
     """
     paths: dict[str, str] = {}
     with suppress(OSError, ValueError):
         for line in _OWN_CGROUPS.read_text(encoding="utf-8").splitlines():
             _, controllers, path = line.split(":", 2)
             paths |= dict.fromkeys(controllers.split(","), path)
-    for controller, name in (("", "memory.max"), ("memory", "memory.limit_in_bytes")):
+    for controller, name in _LIMIT_FILES:
         own = Path(paths.get(controller, "").lstrip("/"))
         for directory in (own, *own.parents):
             # The file may be missing, or contain "max".

@@ -60,8 +60,13 @@ READ_TIMEOUT_S: Final = 30.0
 PREFLIGHT_MAX_AGE_S: Final = 7200
 """Lifetime of a cached CORS preflight response. This is Chromium's maximum."""
 
-RETRY_AFTER_S: Final = 1
-"""Retry delay suggested to clients when the collector is overloaded or cannot store spans."""
+RETRY_AFTER_S: Final = 2
+"""Retry delay suggested to clients when the collector is overloaded or cannot store spans.
+
+It replaces the backoff of the Python, Java and JavaScript SDKs, which drop a batch after five
+or six attempts or 10 s. This delay spreads those over 8 s. With 1 s they would give up after
+4 or 5 s, before the rate limit is next adjusted; a longer one would only cost them attempts.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,8 +38,8 @@ MAX_REJECTION_PERIODS: Final = 100
 """The newest overloads, whose time ranges are marked as incomplete."""
 
 _WARNING: Final = (
-    "the stack is overloaded and asks senders to retry some exports; they drop spans once "
-    "their queues are full, so counts may be too low. Sample at the source, or see "
+    "the stack is overloaded and asks senders to retry some exports; they drop spans after "
+    "a few attempts, so counts may be too low. Sample at the source, or see "
     "'Capacity' in the manual"
 )
 

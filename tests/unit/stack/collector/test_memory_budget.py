@@ -65,7 +65,7 @@ def test_decompressed_size_is_charged_and_excess_gets_503():
             again = await _post(client, _BOMB, _GZIPPED)
 
         assert {response.status_code for response in rejected} == {503}
-        assert {response.headers["retry-after"] for response in rejected} == {"1"}
+        assert {response.headers["retry-after"] for response in rejected} == {"2"}
         assert rejected[0].json()["message"] == "too many spans in flight; retry later"
         assert Counter(response.status_code for response in responses) == {
             200: 4,

@@ -202,7 +202,7 @@ def test_store_failure_returns_503_with_retry_after():
     response = receiver.post(_BODY, _PROTOBUF)
 
     assert response.status_code == 503
-    assert response.headers["retry-after"] == "1"
+    assert response.headers["retry-after"] == "2"
     status = RpcStatus.FromString(response.content)
     assert (status.code, status.message) == (14, "no space left on device")
     assert receiver.ledger.dropped_spans == {"store_unavailable": 2}
@@ -277,7 +277,7 @@ def test_read_timeout_returns_503_with_retry_after(store):
     )
 
     assert response.status_code == 503
-    assert response.headers["retry-after"] == "1"
+    assert response.headers["retry-after"] == "2"
     assert ledger.refused_requests == {"too_slow": 1}
 
 

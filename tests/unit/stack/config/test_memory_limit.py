@@ -45,6 +45,9 @@ def test_error_names_the_option(text):
     [
         {"own": "0::/", "memory.max": 400 * MB},
         {"own": "0::/a/b", "a/b/memory.max": "max", "a/memory.max": 400 * MB},
+        {"own": "0::/a", "a/memory.max": "max", "a/memory.high": 400 * MB},
+        {"own": "0::/a/b", "a/b/memory.max": 500 * MB, "a/memory.high": 400 * MB},
+        {"own": "0::/", "memory.max": 400 * MB, "memory.high": "max"},
         {"own": "4:memory:/docker/1", "memory/memory.limit_in_bytes": 400 * MB},
     ],
 )
