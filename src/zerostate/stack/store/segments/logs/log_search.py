@@ -15,6 +15,7 @@ from sqlglot import exp, parse_one, select
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.aggregates.exception_shapes import EXCEPTION_KEYS
+from zerostate.stack.store.model.json_text import member_text
 from zerostate.stack.store.model.log_patterns import escaped_word_pattern
 from zerostate.stack.store.model.log_templates import (
     MAX_TEMPLATE_CHARS,
@@ -32,7 +33,6 @@ from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.queries.expressions import call
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.columns import attribute_key
-from zerostate.stack.store.segments.format.json_text import member_text
 from zerostate.stack.store.segments.format.log_table import lacks_readings
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.logs.log_columns import (
