@@ -122,6 +122,8 @@ def running_peers(backend, directory, ahead_s=0, **settings):
                 "bootstrap": bootstrap,
                 "ops_listen": "127.0.0.1:0",
                 "otlp_endpoint": backend.otlp,
+                # The span metrics would count a sampled span as several.
+                "background_sampling_rate": 1.0,
                 **settings,
             }
             (directory / f"{name}.json").write_text(json.dumps(config))
