@@ -6,8 +6,8 @@ from urllib.parse import urlencode
 
 from starlette.requests import Request
 
-from zerostate.stack.api.params import get_param, parse_duration_ns
-from zerostate.stack.api.shared_views import PATHS, waits
+from zerostate.stack.api.params import get_param
+from zerostate.stack.api.shared_views import PATHS, accepted_age_ns, waits
 from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.derived.scheduler import INTERVAL_S
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
@@ -49,11 +49,14 @@ class LiveView(NamedTuple):
         """
         params, names = request.query_params, BOUNDS[request.url.path]
         max_age = get_param(params, "maxAge")
-        if waits(request) or (max_age and not parse_duration_ns(*max_age)):
+        if waits(request) or (max_age and not accepted_age_ns(request)):
             return None
         start_ns, end_ns = bounds_ns(params, now_ns, *names)
         # The clock of a browser may be slightly wrong.
         if abs(end_ns - now_ns) > INTERVAL_S * NS_PER_S or start_ns >= end_ns:
+            return None
+        # Such a range is fixed. The web UI sends the last microsecond of its minute.
+        if end_ns != now_ns and -end_ns % MINUTE_NS <= NS_PER_US:
             return None
         omitted = _IGNORED.union(names)
         filters = tuple(sorted(e for e in params.multi_items() if e[0] not in omitted))

@@ -52,6 +52,10 @@ _log: Final = logging.getLogger(__name__)
 class _State:
     requested_s: float = -math.inf
     attempted_s: float = -math.inf
+    round_s: float | None = None
+    """The end of the round after which the view was last published."""
+    failure: StoredResponse | None = None
+    """The last failed response, for the requests that were waiting for it."""
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
@@ -99,7 +103,9 @@ class PublishedViews:
         ]
         if due:
             start_ns = self._clock.monotonic_ns()
-            await self._publish(min(due)[-1])
+            view = min(due)[-1]
+            self._views[view].round_s = round_s
+            await self._publish(view)
             self._credit_s -= (self._clock.monotonic_ns() - start_ns) / NS_PER_S
         return bool(due)
 
@@ -114,9 +120,25 @@ class PublishedViews:
         if (stored := self._valid(view)) is None:
             if request.query_params.get("preview") == "true":
                 return await endpoint(request)
-            async with state.lock:
-                stored = self._valid(view) or await self._compute(view, state, request)
+            stored = await self._take_turn(view, state, request)
         return stored.response(self._clock.wall_ns())
+
+    async def _take_turn(
+        self, view: LiveView, state: _State, request: Request
+    ) -> StoredResponse:
+        """Compute a response, unless one arrives meanwhile, even a failure."""
+        earlier = state.failure
+        async with state.lock:
+            if stored := self._valid(view):
+                return stored
+            failure = state.failure
+            if (
+                failure
+                and failure is not earlier
+                and failure.version == self._version()
+            ):
+                return failure
+            return await self._compute(view, state, request)
 
     def _watch(self, view: LiveView) -> _State | None:
         """Record a request for a view. Return None if too many others are watched."""
@@ -138,7 +160,8 @@ class PublishedViews:
 
     def _is_due(self, view: LiveView, state: _State, round_s: float) -> bool:
         if self._is_watched(state) or view.path == INCIDENTS:
-            return state.attempted_s < round_s
+            # If the clock was set back, every attempt seems to precede the round.
+            return state.attempted_s < round_s and state.round_s != round_s
         return abs(self._now_s() - state.attempted_s) >= _UNWATCHED_INTERVAL_S
 
     def _is_watched(self, state: _State) -> bool:
@@ -176,6 +199,7 @@ class PublishedViews:
         state.attempted_s = self._now_s()
         endpoint, version = self._endpoints[view.path], self._version()
         stored = await StoredResponse.compute(endpoint, request, self._clock, version)
+        state.failure = stored if stored.has_failed else None
         if not stored.has_failed:
             self._responses.put(view, stored)
         return stored

@@ -104,7 +104,7 @@ class SharedViews:
 
     async def _respond(self, endpoint: Endpoint, request: Request) -> Response:
         params, turn = request.query_params, next(self._turns)
-        max_age_ns, now_ns = _max_age_ns(request), self._clock.wall_ns()
+        max_age_ns, now_ns = accepted_age_ns(request), self._clock.wall_ns()
         times = bounds_ns(params, now_ns)
         self._report_rejections(*times)
         key: object = request.url.path, request.url.query
@@ -144,7 +144,8 @@ def waits(request: Request) -> bool:
     return not param or parse_bool(*param)
 
 
-def _max_age_ns(request: Request) -> int:
+def accepted_age_ns(request: Request) -> int:
+    """Return the ``maxAge`` of a request, which is 0 by default."""
     param = get_param(request.query_params, "maxAge")
     max_age_ns = parse_duration_ns(*param) if param else 0
     if max_age_ns > MAX_AGE_S * NS_PER_S:

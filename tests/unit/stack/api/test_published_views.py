@@ -100,6 +100,8 @@ def test_range_of_the_web_ui_moves_by_whole_minutes():
         {"maxAge": "0s"},
         {"start": T0_NS - 900 * 10**9, "end": T0_NS - 60 * 10**9},
         {"start": T0_NS - 899 * 10**9},
+        {"start": T0_NS - 900 * 10**9, "end": T0_NS},
+        {"start": T0_NS - 900 * 10**9, "end": T0_NS - 1000},
     ],
 )
 def test_other_requests_are_computed(params):
@@ -126,6 +128,35 @@ def test_simultaneous_first_viewers_share_one_computation():
     asyncio.run(run())
 
     assert stack.computed == ["web"]
+
+
+def test_waiting_viewers_share_a_failure_but_later_ones_do_not():
+    stack = _Stack()
+    stack.status = 503
+
+    async def run():
+        await asyncio.gather(*(stack.client.get(ERRORS, params=WEB) for _ in range(10)))
+
+    asyncio.run(run())
+
+    assert stack.computed == ["web"]
+    assert stack.number(**WEB) == 2
+
+
+def test_view_is_published_once_per_round_although_the_clock_was_set_back():
+    stack = _Stack(INCIDENTS)
+    round_s = stack.clock.wall_ns() / 10**9 + 3600
+
+    results = [asyncio.run(stack.views.publish_next(round_s)) for _ in range(3)]
+
+    assert results == [True, True, False]
+
+
+def test_excessive_max_age_is_rejected_although_the_view_is_published():
+    stack = _Stack()
+    stack.number(**WEB)
+
+    assert stack.get(**WEB, maxAge="2m").status_code == 400
 
 
 def test_deletion_or_triage_invalidates_at_once():
