@@ -254,3 +254,63 @@ def test_default_views_equal_the_responses_of_their_routes(monkeypatch):
                 assert response.json() == direct.json()
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("name", ["environment", "service", "step", "limit"])
+def test_each_filter_has_its_own_response(name):
+    stack = _Stack()
+
+    assert [stack.number(**WEB | {name: each}) for each in "121"] == [1, 2, 1]
+
+
+def test_response_that_began_before_a_deletion_is_not_served_after_it():
+    computed = []
+
+    async def overtaken(_request):
+        computed.append(len(computed))
+        return JSONResponse(computed[-1])
+
+    views = PublishedViews(Clock(10), lambda: bool(computed), lambda: True)
+    client = _client(Starlette(routes=views.routes([Route(ERRORS, overtaken)])))
+
+    numbers = [asyncio.run(client.get(ERRORS, params=WEB)).json() for _ in range(3)]
+
+    assert numbers == [0, 1, 1]
+
+
+def test_age_includes_that_of_a_shared_response():
+    clock = Clock(10)
+
+    async def shared(_request):
+        return JSONResponse([], headers={"Age": "12"})
+
+    routes = PublishedViews(clock, int, lambda: True).routes([Route(ERRORS, shared)])
+    response = asyncio.run(_client(Starlette(routes=routes)).get(ERRORS, params=WEB))
+
+    assert response.headers.get_list("Age") == ["12"]
+
+
+def test_each_stage_of_a_deletion_invalidates_the_routes_responses(monkeypatch):
+    monkeypatch.setattr(data, "MAX_UNSAMPLED_SPANS", 5)
+    spans = Recording().serve("api GET /", range(9), error="KeyError")
+
+    async def run():
+        async with watched(spans.batch()) as stack:
+            analyses, stack.clock.now_s = stack.analyses, 100
+            routes = query_routes(stack.store.reader, stack.clock, analyses=analyses)
+            client = _client(Starlette(routes=routes))
+            await analyses.scheduler.advance()
+
+            async def age():
+                stack.clock.now_s += 1
+                return (await client.get(ERRORS, params=WEB)).headers["Age"]
+
+            assert [await age(), await age()] == ["0", "1"]
+            analyses.data.feed.is_deleting = lambda: True
+            assert await age() == "0"
+            stack.store.reader.invalidate()
+            assert await age() == "0"
+            analyses.data.feed.is_deleting = lambda: False
+            assert await age() == "0"
+
+    asyncio.run(run())
