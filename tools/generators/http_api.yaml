@@ -49,7 +49,7 @@ conventions: |
 
   At such rates, a *live view* returns the response that the stack has [published](../internals/derived-data.md#published-views) last, whose range ended
   `Age` seconds ago. It is a request with `wait=false` whose range ends now, and has either no `start` or one on a whole minute. This applies to
-  the routes with `maxAge`, and to `/api/zs/tasks` and `/api/v3/trace-summaries`. `maxAge=0s` asks for a new response.
+  the routes with `maxAge`, and to `/api/zs/tasks` and `/api/v3/trace-summaries`. Any `maxAge` limits its age to a minute, and `0s` asks for a new response.
 
   ## Partial results
 

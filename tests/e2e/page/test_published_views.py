@@ -37,7 +37,8 @@ def view_of(url, now_ns):
 @pytest.mark.parametrize("name", PAGES)
 def test_default_views_are_what_a_page_requests(page, ui, name):
     now_ns, urls = time.time_ns(), []
-    page.clock.set_fixed_time(now_ns // 10**9)
+    # A range that ends on a whole minute would be a fixed one.
+    page.clock.set_fixed_time(now_ns // 10**9 + 0.5)
     page.on("request", lambda request: urls.append(request.url))
 
     page.goto(ui + PAGES[name], wait_until="networkidle")

@@ -19,6 +19,7 @@ from zerostate.errors import ZeroStateError
 from zerostate.stack.api.live_views import BOUNDS, DEFAULT_VIEWS, INCIDENTS, LiveView
 from zerostate.stack.api.query_limits import DEADLINE_S
 from zerostate.stack.api.responses import Endpoint, v3_errors
+from zerostate.stack.api.shared_views import MAX_AGE_S, accepted_age_ns
 from zerostate.stack.api.stored_responses import StoredResponse
 from zerostate.stack.derived.scheduler import INTERVAL_S
 from zerostate.stack.server.memory_budget import MEMORY
@@ -117,7 +118,7 @@ class PublishedViews:
         view = LiveView.of(request, self._clock.wall_ns()) if self._is_busy() else None
         if view is None or (state := self._watch(view)) is None:
             return await endpoint(request)
-        if (stored := self._valid(view)) is None:
+        if (stored := self._valid(view, request)) is None:
             if request.query_params.get("preview") == "true":
                 return await endpoint(request)
             stored = await self._take_turn(view, state, request)
@@ -129,7 +130,7 @@ class PublishedViews:
         """Compute a response, unless one arrives meanwhile, even a failure."""
         earlier = state.failure
         async with state.lock:
-            if stored := self._valid(view):
+            if stored := self._valid(view, request):
                 return stored
             failure = state.failure
             if (
@@ -150,11 +151,13 @@ class PublishedViews:
         self._views[view].requested_s = self._now_s()
         return self._views[view]
 
-    def _valid(self, view: LiveView) -> StoredResponse | None:
+    def _valid(self, view: LiveView, request: Request) -> StoredResponse | None:
         stored = self._responses.get(view)
         if stored is None or stored.version != self._version():
             return None
         max_age_s = _MAX_INCIDENTS_AGE_S if view.path == INCIDENTS else _MAX_AGE_S
+        if accepted_age_ns(request):
+            max_age_s = min(max_age_s, MAX_AGE_S)
         age_s = self._now_s() - stored.started_ns / NS_PER_S
         return stored if 0 <= age_s <= max_age_s else None
 

@@ -110,6 +110,14 @@ def test_other_requests_are_computed(params):
     assert [stack.number(**WEB | params) for _ in range(2)] == [1, 2]
 
 
+def test_max_age_limits_a_published_response_to_a_minute():
+    stack = _Stack()
+    stack.number(**WEB)
+    stack.clock.now_s += 61
+
+    assert [stack.number(**WEB), stack.number(**WEB, maxAge="5s")] == [1, 2]
+
+
 def test_quiet_stack_publishes_nothing():
     stack = _Stack()
     stack.number(**WEB)
