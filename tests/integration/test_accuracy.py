@@ -40,7 +40,7 @@ def test_live_replay_has_the_expected_scores():
     live = _score("--mode", "live")
 
     assert VERDICT.findall(live) == ["right", "no reason", *["right"] * 8], live
-    assert re.fullmatch(r"10 10 10 9/10 10/10 \d+ 4 1\.30 1 0 66 s", _total(live)), live
+    assert _total(live) == "10 10 10 9/10 10/10 0 4 1.30 1 0 66 s", live
 
 
 def test_baseline_has_the_expected_scores():
