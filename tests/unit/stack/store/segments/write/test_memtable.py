@@ -50,9 +50,10 @@ def test_deferred_requests_are_visible_in_order():
     assert deferring.to_segment().table == decoding.to_segment().table
 
 
-def _publish_point(table, number):
+def _publish_point(table, number, count=1):
     resource = {"service.name": f"service-{number % 3}"}
-    bodies = [metric_request("gauge", [point(None, number, number)], resource=resource)]
+    points = [point(None, number + n, number) for n in range(count)]
+    bodies = [metric_request("gauge", points, resource=resource)]
     table.decode(bodies)
     table.publish(bodies, range(number, number + 1))
 
@@ -75,7 +76,7 @@ def test_overhead_of_separate_metric_requests_fills_the_memtable(monkeypatch, is
     monkeypatch.setattr(memtable, "_MIN_MEMORY_LIMIT_BYTES", 0)
     table = Memtable(DATA_POINTS)
     for number in range(16):
-        _publish_point(table, number)
+        _publish_point(table, number, count=40)
         if is_read:
             table.segments()
 
