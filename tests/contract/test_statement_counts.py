@@ -2,7 +2,6 @@
 
 from collections import Counter
 from contextlib import closing
-from types import SimpleNamespace
 
 import httpx
 import pytest
@@ -24,6 +23,7 @@ from zerostate.stack.store.capabilities import period_sample
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.queries.span_samples import SqlSamples
 from zerostate.stack.triage.store import TriageStore
+from zerostate.testing.clocks import FakeClock
 from zerostate.trace_analysis.incidents.measure import statement_counts
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 
@@ -44,7 +44,7 @@ def analyses_of(store, database=None):
     sources = Sources(
         samples=reader.samples, analysis=reader.analysis, triage=TriageStore(None)
     )
-    clock = SimpleNamespace(wall_ns=lambda: T0_NS + DAY_S * 10**9)
+    clock = FakeClock(T0_NS + DAY_S * 10**9)
     return Analyses(reader, DerivedData(sources, clock, database))
 
 

@@ -28,6 +28,13 @@ def ui(tmp_path_factory):
         yield stack.ready["ui"]
 
 
+@pytest.fixture
+def own_page(browser):
+    """A fake clock cannot be removed, so it must not be installed on the shared page."""
+    with browser.new_context() as context:
+        yield context.new_page()
+
+
 def view_of(url, now_ns):
     parts = urlsplit(url)
     scope = {"type": "http", "path": parts.path, "query_string": parts.query.encode()}
@@ -35,8 +42,8 @@ def view_of(url, now_ns):
 
 
 @pytest.mark.parametrize("name", PAGES)
-def test_default_views_are_what_a_page_requests(page, ui, name):
-    now_ns, urls = time.time_ns(), []
+def test_default_views_are_what_a_page_requests(own_page, ui, name):
+    page, now_ns, urls = own_page, time.time_ns(), []
     # A range that ends on a whole minute would be a fixed one.
     page.clock.set_fixed_time(now_ns // 10**9 + 0.5)
     page.on("request", lambda request: urls.append(request.url))
