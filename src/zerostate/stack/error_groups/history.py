@@ -274,7 +274,7 @@ class ErrorHistory(Consumer):
         is_growing = earlier.data or self.data.is_busy()
         effort = 1 if is_growing and _is_live(number, now_s) else _PAST_EFFORT
         start_ns, since_ns = number * PERIOD_NS, max(0, due.minute) * MINUTE_NS
-        marked_ns = self.marked.first_other(_minutes(number), self._feed) * MINUTE_NS
+        marked_ns = self.marked.until_ns(_minutes(number), self._feed)
         logged = max(_last(each, self._feed).logged for each in (number, number + 1))
         return Part(
             start_ns,

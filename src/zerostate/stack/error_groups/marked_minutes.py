@@ -2,7 +2,7 @@
 
 A search for the other failures reads many attributes. The evaluation of incidents has just read
 the same spans, and mostly shows that there are none. If it read only a sample, each minute
-is searched once, and again only when it changes.
+is searched once, and again only from the start of the spans that have arrived since.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -14,6 +14,7 @@ from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.derived.request_counts import Inference, Key, RequestCounts
 from zerostate.stack.derived.span_reader import Reading
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.units import NS_PER_S
 
 _MAX_MINUTES: Final = 1_440
 """The most recently read minutes that are remembered. The others are searched."""
@@ -35,9 +36,15 @@ class MarkedMinutes:
 
     def confirm(self, state: FeedState, starts_ns: range) -> None:
         """Note a range in which a search, begun after the poll of `state`, found no other failure."""
-        first = -(-starts_ns.start // MINUTE_NS)
-        minutes = range(first, starts_ns.stop // MINUTE_NS)
-        self._note([each for each in minutes if state.counts.get(each)], state)
+        minutes = range(starts_ns.start // MINUTE_NS, starts_ns.stop // MINUTE_NS)
+        # The search may have begun within a minute whose earlier spans were known.
+        covered = [
+            minute
+            for minute in minutes
+            if state.counts.get(minute)
+            and self._known_until_ns(minute, state) >= starts_ns.start
+        ]
+        self._note(covered, state)
 
     def _note(
         self, marked: Sequence[int], state: FeedState, failing: Iterable[int] = ()
@@ -47,14 +54,22 @@ class MarkedMinutes:
         kept += ((each, (state.epoch, state.sequence)) for each in marked)
         self._read_at = dict(kept[-_MAX_MINUTES:])
 
-    def first_other(self, minutes: range, state: FeedState) -> int:
-        """Return the first minute that needs a search, or else the end of the range."""
-        for minute in minutes:
-            if state.counts.get(minute):
-                epoch, sequence = self._read_at.get(minute, (None, 0))
-                if epoch != state.epoch or sequence < state.entries[minute].sequence:
-                    return minute
-        return minutes.stop
+    def until_ns(self, minutes: range, state: FeedState) -> int:
+        """Return the start time from which a range needs a search, or else its end."""
+        for minute in filter(state.counts.get, minutes):
+            known_ns = self._known_until_ns(minute, state)
+            if known_ns < (minute + 1) * MINUTE_NS:
+                return known_ns
+        return minutes.stop * MINUTE_NS
+
+    def _known_until_ns(self, minute: int, state: FeedState) -> int:
+        epoch, sequence = self._read_at.get(minute, (None, 0))
+        entry = state.entries[minute]
+        if epoch != state.epoch or sequence < max(entry.deleted, entry.expired):
+            return minute * MINUTE_NS
+        if sequence < entry.arrived:
+            return int(state.earliest_arrival_s(minute, sequence)) * NS_PER_S
+        return (minute + 1) * MINUTE_NS
 
 
 def _is_implied_failure(key: Key) -> bool:
