@@ -44,7 +44,6 @@ conventions: |
 
   Incidents and error groups wait for the evaluation of that data. With `wait=false`, as in the web UI, they are the
   stored results of the last round, which is normally at most 20 s old. `/api/zs/evaluation` has their age.
-  With `maxAge` as well, errors and findings that took long to add up may be shared for up to a minute.
   Above 500 spans per second, a failure or rejection that a span's status does not show can be a round late, even with waiting.
 
   At such rates, a *live view* returns the response that the stack has [published](../internals/derived-data.md#published-views) last, whose range ended

@@ -18,7 +18,6 @@ from zerostate.stack.api.params import get_param, parse_bool, parse_duration_ns
 from zerostate.stack.api.responses import Endpoint, v3_errors
 from zerostate.stack.api.stored_responses import StoredResponse
 from zerostate.stack.api.time_range import bounds_ns, range_minutes
-from zerostate.stack.derived.scheduler import INTERVAL_S
 from zerostate.stack.store.context.omissions import (
     report_omission,
 )
@@ -30,16 +29,6 @@ PATHS: Final = frozenset(
 )
 
 MAX_AGE_S: Final = 60
-
-_MAX_REUSE_S: Final = {
-    "/api/zs/errors": MAX_AGE_S,
-    "/api/zs/findings": MAX_AGE_S,
-    "/api/zs/service-graph": INTERVAL_S,
-    "/api/zs/services": INTERVAL_S,
-}
-_REUSE_RATIO: Final = 100
-"""A client that accepts stored results also accepts an analysis for this many times as long as
-it took. A live view of a large range thus costs about 1 % of a core."""
 
 _CACHE_BYTES: Final = 8 * 10**6
 """Enough for dozens of views of 40 services."""
@@ -108,7 +97,6 @@ class SharedViews:
         times = bounds_ns(params, now_ns)
         self._report_rejections(*times)
         key: object = request.url.path, request.url.query
-        max_reuse_s = 0 if waits(request) else _MAX_REUSE_S.get(request.url.path, 0)
         # An empty range is an error, which requests for a similar range must not share.
         if max_age_ns and times[0] < times[1]:
             # Each viewer's range ends at its own moment. The minutes determine the steps.
@@ -121,9 +109,7 @@ class SharedViews:
                 # A relative range may end at any time after the request arrived.
                 times = bounds_ns(params, max(now_ns, stored.started_ns))
                 shifts_ns = map(abs, map(sub, times, entry.times))
-                reuse_ns = min(stored.took_ns * _REUSE_RATIO, max_reuse_s * NS_PER_S)
-                limit_ns = max(max_age_ns, reuse_ns)
-                is_recent = max(now_ns - stored.started_ns, *shifts_ns) <= limit_ns
+                is_recent = max(now_ns - stored.started_ns, *shifts_ns) <= max_age_ns
                 may_lag = max_age_ns and not stored.has_failed
                 if is_recent if may_lag else entry.turn > turn:
                     return stored.response(self._clock.wall_ns())

@@ -19,7 +19,6 @@ class StoredResponse(NamedTuple):
 
     version: object
     started_ns: int
-    took_ns: int
     body: bytes
     status: int
     headers: dict[str, str]
@@ -32,11 +31,11 @@ class StoredResponse(NamedTuple):
         started_ns = clock.wall_ns()
         with collect_omissions() as omissions, repeatable_reads():
             response = await endpoint(request)
-        took_ns, headers = clock.wall_ns() - started_ns, dict(response.headers)
+        headers = dict(response.headers)
         # The endpoint may itself have returned a stored response.
         started_ns -= int(headers.pop("age", 0)) * NS_PER_S
         body, status = bytes(response.body), response.status_code
-        return cls(version, started_ns, took_ns, body, status, headers, omissions)
+        return cls(version, started_ns, body, status, headers, omissions)
 
     @property
     def has_failed(self) -> bool:
