@@ -4,6 +4,9 @@
 Like an SDK, each retries a rejected export, and drops new ones while its queue is full. The
 overview is open in headless Chromium. Halfway, a small service starts to fail.
 
+With `--busy-engine N`, the store is ClickHouse's embedded engine, which shares one core with N
+endless loops. The failure then starts five minutes before the end.
+
 The rate is steady if no span was dropped and the stack gave no warning. Exits with 1 if the
 stack exceeded its memory limit, lost an acknowledged span, or notified the outage too late.
 """
@@ -11,12 +14,16 @@ stack exceeded its memory limit, lost an acknowledged span, or notified the outa
 import argparse
 import json
 import math
+import os
 import random
+import subprocess
 import sys
 import threading
 import time
 from collections import defaultdict
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from queue import Full, Queue
@@ -28,6 +35,7 @@ from playwright.sync_api import sync_playwright
 from benchmarks.stack.soak import memory_mb
 from benchmarks.stack.views import note_incident, send_requests
 from benchmarks.support.incident_api import TIMEOUT_S, await_evaluation, export
+from benchmarks.support.metered_clickhouse import running_engine
 from benchmarks.support.observers import notifying_stack, open_overview
 from benchmarks.support.servers import Server, cpu_s
 from benchmarks.support.steady_traffic import json_request, metrics_of_pod
@@ -49,6 +57,7 @@ QUEUED_REQUESTS = 4
 RECORDS_PER_S = 300
 FAILING = "checkout"
 MAX_DELAY_S = 180
+MAX_BUSY_DELAY_S = 300
 
 
 def template_of(interval_s: float) -> Template:
@@ -150,6 +159,19 @@ def stored_spans(server: Server) -> int:
     return sum(each["calls"] for each in rows if each["service"] != FAILING)
 
 
+@contextmanager
+def busy_engine(loops: int) -> Iterator[str]:
+    """Yield the URL of an engine that competes with other programs for one core."""
+    core = ["taskset", "--cpu-list", str(max(os.sched_getaffinity(0)))]
+    with ExitStack() as cleanup:
+        engine = cleanup.enter_context(running_engine(core, is_metered=False))
+        for _ in range(loops):
+            loop = subprocess.Popen([*core, sys.executable, "-c", "while True: pass"])
+            cleanup.enter_context(loop)
+            cleanup.callback(loop.kill)
+        yield engine.url
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("spans_per_s", type=int)
@@ -157,7 +179,16 @@ def main() -> int:
     parser.add_argument("--limit-mb", type=int, default=600)
     parser.add_argument("--store", default="", metavar="URL")
     parser.add_argument("--checkout", type=Path)
+    parser.add_argument("--busy-engine", type=int, default=0, metavar="N")
     arguments = parser.parse_args()
+    if not arguments.busy_engine:
+        return measure(arguments, arguments.minutes * 30, MAX_DELAY_S)
+    with busy_engine(arguments.busy_engine) as arguments.store:
+        healthy_s = arguments.minutes * 60 - MAX_BUSY_DELAY_S
+        return measure(arguments, healthy_s, MAX_BUSY_DELAY_S)
+
+
+def measure(arguments: argparse.Namespace, healthy_s: int, max_delay_s: int) -> int:
     notified_s = {}
     with notifying_stack(
         arguments.checkout,
@@ -166,7 +197,7 @@ def main() -> int:
         ZEROSTATE_STORE=arguments.store,
     ) as server:
         senders = Senders(server, arguments.spans_per_s)
-        fault_s = int(time.time()) + arguments.minutes * 30
+        fault_s = int(time.time()) + healthy_s
         with ThreadPoolExecutor(len(SERVICES) + 3) as pool:
             tasks = [
                 pool.submit(senders.produce),
@@ -181,19 +212,20 @@ def main() -> int:
                 senders.stopped.set()
         for task in tasks:
             task.result()
+        delay_s = notified_s.get(FAILING, math.inf) - fault_s
+        print(f"outage notified after {delay_s:.0f} s", flush=True)
         stopped_s = time.monotonic()
         await_evaluation(server)
         print(f"caught up {time.monotonic() - stopped_s:.0f} s after the last export")
         stored, peak_mb = stored_spans(server), memory_mb(server.pid, "VmHWM")
         disk_bytes = sum(each.stat().st_size for each in server.directory.rglob("*"))
     acknowledged = sum(senders.acknowledged)
-    delay_s = notified_s.get(FAILING, math.inf) - fault_s
     print(
         f"{acknowledged:,} spans acknowledged, {stored:,} stored, {senders.dropped:,} dropped"
         f" by senders\npeak {peak_mb:.0f} MB, {disk_bytes / stored:.0f} bytes on disk per span"
-        f"\noutage notified after {delay_s:.0f} s; incidents in {sorted(notified_s)}"
+        f"\nincidents in {sorted(notified_s)}"
     )
-    is_orderly = stored == acknowledged and 0 < delay_s <= MAX_DELAY_S
+    is_orderly = stored == acknowledged and 0 < delay_s <= max_delay_s
     return int(not is_orderly or peak_mb > arguments.limit_mb)
 
 

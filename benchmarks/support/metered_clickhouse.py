@@ -8,7 +8,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from threading import Lock
@@ -31,13 +31,18 @@ class Engine(NamedTuple):
 
 
 @contextmanager
-def running_engine() -> Iterator[Engine]:
+def running_engine(
+    launcher: Sequence[str] = (), *, is_metered: bool = True
+) -> Iterator[Engine]:
+    """Run the server, through a `launcher` such as taskset. A meter serialises its statements."""
+    serve = "from kit.clickhouse.server import main; main()"
+    program = [sys.executable, *(["-m", __name__] if is_metered else ["-c", serve])]
     [port] = free_ports(1)
     paths = os.pathsep.join(map(str, (_CHECKOUT, _CHECKOUT / "tests")))
     with (
         tempfile.TemporaryDirectory() as directory,
         subprocess.Popen(
-            [sys.executable, "-m", __name__, directory, str(port), "user", "password"],
+            [*launcher, *program, directory, str(port), "user", "password"],
             stdout=subprocess.PIPE,
             env={**os.environ, "PYTHONPATH": paths},
         ) as process,
