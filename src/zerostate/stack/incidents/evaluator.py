@@ -10,7 +10,7 @@ from typing import Final, final
 
 from typing_extensions import override
 
-from zerostate.errors import QueryDeadlineError, StoreUnavailableError, ZeroStateError
+from zerostate.errors import StoreUnavailableError, ZeroStateError
 from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.derived.consumer import Consumer
 from zerostate.stack.derived.data import DerivedData
@@ -28,6 +28,7 @@ from zerostate.stack.incidents.summariser import Offer, Summariser
 from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.incidents.tracker import IncidentTracker, Results
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store.context.cancellation import SLOW_READ_ERRORS
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.trace_analysis.incidents.detector.progress import with_acceptance
 from zerostate.trace_analysis.incidents.detector.records import Change
@@ -178,7 +179,7 @@ class Evaluator(Consumer):
                 # Others may have found the same damage in the meantime.
                 self.data.damage = None
                 await self._evaluate(now_s)
-        except QueryDeadlineError:
+        except SLOW_READ_ERRORS:
             # Without the minutes in memory, the next round would have to read even more.
             if self._state:
                 self._state.was_interrupted = True

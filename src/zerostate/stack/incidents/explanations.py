@@ -20,6 +20,7 @@ from zerostate.stack.incidents.error_logs import log_episode
 from zerostate.stack.incidents.expired_text import TextEraser
 from zerostate.stack.incidents.summariser import Summariser
 from zerostate.stack.incidents.volumes import Volumes
+from zerostate.stack.store.context.cancellation import SLOW_READ_ERRORS
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
@@ -348,7 +349,7 @@ class StoredExplanations:
             query = query._replace(volume=new.volume, is_settled=is_settled)
             try:
                 episodes, is_complete = await self._episodes(query, now_s)
-            except QueryDeadlineError:
+            except SLOW_READ_ERRORS:
                 episodes, is_complete = self._while_unread(query, old, episodes), False
         self._explained_at[key] = now_s, self._archive.version(first_s, _end_s(cluster))
         if not (is_complete or is_settled):

@@ -21,6 +21,7 @@ from zerostate.stack.incidents.archive import LOGS, RUNNING, Minute, SummaryArch
 from zerostate.stack.incidents.error_logs import summarise_errors
 from zerostate.stack.incidents.hanging_requests import HangingRequests
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store.context.cancellation import SLOW_READ_ERRORS
 from zerostate.trace_analysis.incidents.detector.replay import Position
 from zerostate.trace_analysis.incidents.measure.charges import Charges
 from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
@@ -185,6 +186,7 @@ class Summariser:
 
         Raises:
             QueryDeadlineError: Not even the first batch could be read.
+            StoreOverloadedError: Likewise.
         """
         has_changed, deadline_s = False, math.inf
         try:
@@ -199,7 +201,7 @@ class Summariser:
                     self._max_minutes *= 2
                 has_changed = True
             await self._restore(now_s, min(deadline_s, monotonic() + SLICE_S))
-        except QueryDeadlineError:
+        except SLOW_READ_ERRORS:
             self._max_minutes = 1
             if not has_changed:
                 raise

@@ -8,6 +8,7 @@ from kit.stack.notifier import WEBHOOK, notifier
 from kit.stack.traffic import during, traffic
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.derived.span_reader import SpanReader
+from zerostate.stack.store.context.cancellation import StoreOverloadedError
 
 _INCIDENTS = f"{WEBHOOK}notify: [incidents]"
 _SLOWDOWN = during(400, 10**6, query=800)
@@ -25,7 +26,7 @@ def _run(directory, scenario):
     asyncio.run(run())
 
 
-def _time_out(stack, when):
+def _time_out(stack, when, error=QueryDeadlineError):
     """Fail the reads of spans for which `when` holds, given their start and length."""
     samples = stack.store.reader.samples
     of_period, zero_ns = samples.of_period, stack.clock.wall_ns()
@@ -33,7 +34,7 @@ def _time_out(stack, when):
 
     async def read(first_ns, last_ns):
         if when(first_ns // 10**9 - zero_s, (last_ns - first_ns) / 10**9):
-            raise QueryDeadlineError("query timed out")
+            raise error("query timed out")
         return await of_period(first_ns, last_ns)
 
     samples.of_period = read
@@ -59,11 +60,14 @@ def _received(stack):
     ("fault", "expected"),
     [(_SLOWDOWN, [("firing", "ZeroStateIncident")]), (_healthy, [])],
 )
-def test_timeouts_do_not_feed_themselves(tmp_path, fault, expected):
+@pytest.mark.parametrize("error", [QueryDeadlineError, StoreOverloadedError])
+def test_timeouts_do_not_feed_themselves(tmp_path, fault, expected, error):
     async def scenario(stack):
         await _play(stack, fault, 300)
         # After a stall, the store can read little more than a minute at once.
-        _time_out(stack, lambda _, length_s: stack.clock.now_s < 440 or length_s > 100)
+        _time_out(
+            stack, lambda _, length_s: stack.clock.now_s < 440 or length_s > 100, error
+        )
         await _play(stack, fault, 640)
         assert _received(stack) == expected
         assert not stack.analyses.evaluator.is_behind

@@ -20,6 +20,7 @@ from zerostate.errors import (
     StoreUnavailableError,
 )
 from zerostate.stack.config.store_address import StoreAddress
+from zerostate.stack.store.context.cancellation import StoreOverloadedError
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.queries.backend import ID_COLUMNS
 
@@ -31,6 +32,9 @@ _TIMEOUT_EXCEEDED: Final = 159
 
 _DENIED: Final = (164, 392, 497)
 """The error codes READONLY, QUERY_IS_PROHIBITED and ACCESS_DENIED."""
+
+_OVERLOADED: Final = (202, 209, 241)
+"""The error codes TOO_MANY_SIMULTANEOUS_QUERIES, SOCKET_TIMEOUT and MEMORY_LIMIT_EXCEEDED."""
 
 STATEMENT_TIMEOUT_S: Final = 600
 """Timeout of DDL and of background work. Progress headers keep the socket alive."""
@@ -209,10 +213,8 @@ class Client:
                 raise InvalidQueryError(
                     "the query is too long or too complex for ClickHouse; simplify it"
                 ) from error
-            is_denied = isinstance(error, Error) and error.code in _DENIED
-            raise (AccessDeniedError if is_denied else StoreUnavailableError)(
-                f"ClickHouse at {self._address}: {_reason(error)}"
-            ) from error
+            message = f"ClickHouse at {self._address}: {_reason(error)}"
+            raise _error_class(error)(message) from error
 
 
 def _settings(deadline_s: float) -> dict[str, object]:
@@ -230,12 +232,25 @@ def _settings(deadline_s: float) -> dict[str, object]:
     }
 
 
+def _error_class(error: Exception) -> type[StoreUnavailableError]:
+    code = error.code if isinstance(error, Error) else None
+    if code in _DENIED:
+        return AccessDeniedError
+    if code in _OVERLOADED or isinstance(_network_error(error), TimeoutError):
+        return StoreOverloadedError
+    return StoreUnavailableError
+
+
+def _network_error(error: Exception) -> OSError | None:
+    cause: BaseException | None = error
+    while cause and not isinstance(cause, OSError):
+        cause = cause.__cause__ or cause.__context__
+    return cause
+
+
 def _reason(error: Exception) -> str:
     """Return the network error or the first line of the server's error message."""
-    cause: BaseException | None = error
-    while cause:
-        if isinstance(cause, OSError):
-            return cause.strerror or str(cause)
-        cause = cause.__cause__ or cause.__context__
+    if cause := _network_error(error):
+        return cause.strerror or str(cause)
     message = str(error)
     return message.partition(_SERVER_ERROR_PREFIX)[2].partition("\n")[0] or message

@@ -39,6 +39,14 @@ _queues: Final[WeakKeyDictionary[Executor, PriorityQueue[_Job]]] = WeakKeyDictio
 _sequence: Final = count()
 
 
+class StoreOverloadedError(StoreUnavailableError):
+    """Other work has kept the store from answering in time."""
+
+
+SLOW_READ_ERRORS: Final = QueryDeadlineError, StoreOverloadedError
+"""The failures of a read that a smaller or a later one may avoid."""
+
+
 @final
 class CancelToken:
     """A token that signals to a worker thread that its result is no longer needed.
@@ -138,7 +146,7 @@ async def _run_once(threads: Executor, function: Callable[[], _Result]) -> _Resu
         task = asyncio.current_task()
         if not is_overdue or (task and task.cancelling()):
             raise
-        raise StoreUnavailableError(
+        raise StoreOverloadedError(
             f"the query waited {MAX_QUEUED_S:g} s for other queries; try again later"
         ) from None
     finally:
