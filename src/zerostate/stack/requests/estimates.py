@@ -5,10 +5,10 @@ been read show which share of such spans are requests, and how those ended.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cache
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.derived.request_counts import Histogram, Key, RequestCounts, View
@@ -32,58 +32,103 @@ class _SpanClass(NamedTuple):
     kind: int
     has_error_status: bool
 
+    @classmethod
+    def of(cls, key: Key) -> Self:
+        name = key.recorded_name or key.name
+        return cls(key.identity, name, key.kind, key.has_error_status)
+
 
 def estimate(
-    spans: Iterable[OperationMetrics],
+    spans: Sequence[OperationMetrics],
     known: RequestCounts,
     rates: InferredRates | None = None,
+    previous: RequestCounts | None = None,
 ) -> RequestCounts:
-    """Return the requests among spans, given those that have been counted in the same steps.
+    """Return the requests among spans. Blocks.
 
-    A step without counts is taken to resemble the latest one that has some. Blocks.
+    Args:
+        spans: The span metrics of some steps.
+        known: The requests that have been counted in the same steps. A step without counts
+            is taken to resemble the latest one that has some.
+        rates: The sampling rates that spans do not record.
+        previous: The counts of an earlier minute, for the spans that no step of `known` has.
     """
-    fold = cache(operation_name)
-    totals = defaultdict[tuple[int, _SpanClass], list[OperationMetrics]](list)
-    calls = known.with_keys(lambda key: key if key.views == View.CALL else None)
-    requests = known.with_keys(lambda key: None if key.views == View.CALL else key)
-    kinds = {*RECEIVERS, *(key.kind for key in requests.keys)}
-    steps_s = set()
-    for row in spans:
-        steps_s.add(row.minute * 60)
-        if row.kind not in kinds:
-            continue
-        is_error = row.status == StatusCode.ERROR
-        own = _SpanClass(row.identity, fold(row.operation), row.kind, is_error)
-        totals[row.minute * 60, own].append(row)
+    requests = known.with_keys(_unless_call)
+    earlier = (previous or RequestCounts()).with_keys(_unless_call)
+    kinds = {*RECEIVERS, *(key.kind for key in (*requests.keys, *earlier.keys))}
+    totals = _by_step_and_class(row for row in spans if row.kind in kinds)
+    steps_s = {row.minute * 60 for row in spans}
+    samples = _samples(requests, steps_s, totals)
+    earlier_samples = _by_class(earlier)
+
     histograms = []
-    samples = defaultdict[_SpanClass, dict[int, list[Histogram]]](dict)
-    for each in requests.histograms():
-        key = each.key
-        name = key.recorded_name or key.name
-        own = _SpanClass(key.identity, name, key.kind, key.has_error_status)
-        if each.at_s in steps_s and (each.at_s, own) not in totals:
-            own = own._replace(name=OTHER_OPERATIONS)
-        samples[own].setdefault(each.at_s, []).append(each)
     for (at_s, own), rows in totals.items():
         steps = samples[own]
-        if not steps and own.kind not in RECEIVERS:
+        counted = steps.get(at_s, [])
+        sample = counted or (steps[max(steps)] if steps else earlier_samples[own])
+        if not sample and own.kind not in RECEIVERS:
             continue
         durations = Durations.union(row.durations for row in rows)
         total = Histogram(
             at_s, _literal_key(own), durations, max(row.slowest for row in rows)
         )
-        if not steps:
+        if not sample:
             weight = rates.weight(own.service, at_s // 60) if rates else 1
             histograms.append(
                 total._replace(key=total.key._replace(inferred_weight=weight))
             )
-        elif at_s in steps and _is_whole(steps[at_s], total):
-            histograms += steps[at_s]
+        elif counted and _is_whole(counted, total):
+            histograms += counted
         else:
-            histograms += _divided(total, steps.get(at_s) or steps[max(steps)])
+            exact = [each for each in counted if not each.key.is_estimate]
+            histograms += _divided(total, sample, exact)
+
+    calls = known.with_keys(lambda key: key if key.views == View.CALL else None)
     empty = {at_s // 60 for at_s in set(calls.cells["at_s"].tolist()) - steps_s}
     parts = RequestCounts.of_histograms(histograms), calls.without_minutes(empty)
     return replace(RequestCounts.join(parts), missing_s=known.missing_s)
+
+
+def _unless_call(key: Key) -> Key | None:
+    return None if key.views == View.CALL else key
+
+
+def _by_step_and_class(
+    spans: Iterable[OperationMetrics],
+) -> dict[tuple[int, _SpanClass], list[OperationMetrics]]:
+    fold = cache(operation_name)
+    groups = defaultdict(list)
+    for row in spans:
+        is_error = row.status == StatusCode.ERROR
+        own = _SpanClass(row.identity, fold(row.operation), row.kind, is_error)
+        groups[row.minute * 60, own].append(row)
+    return groups
+
+
+def _samples(
+    requests: RequestCounts,
+    steps_s: Container[int],
+    listed: Container[tuple[int, _SpanClass]],
+) -> defaultdict[_SpanClass, dict[int, list[Histogram]]]:
+    """Group histograms by the class of their spans, and then by step.
+
+    Span metrics merge rare operations. So if they cover a step (`steps_s`) but have not
+    `listed` a class in it, its histograms belong to `OTHER_OPERATIONS`.
+    """
+    samples = defaultdict[_SpanClass, dict[int, list[Histogram]]](dict)
+    for each in requests.histograms():
+        own = _SpanClass.of(each.key)
+        if each.at_s in steps_s and (each.at_s, own) not in listed:
+            own = own._replace(name=OTHER_OPERATIONS)
+        samples[own].setdefault(each.at_s, []).append(each)
+    return samples
+
+
+def _by_class(requests: RequestCounts) -> defaultdict[_SpanClass, list[Histogram]]:
+    groups = defaultdict(list)
+    for each in requests.histograms():
+        groups[_SpanClass.of(each.key)].append(each)
+    return groups
 
 
 def _literal_key(spans: _SpanClass) -> Key:
@@ -108,10 +153,11 @@ def _is_whole(sample: Sequence[Histogram], total: Histogram) -> bool:
     )
 
 
-def _divided(total: Histogram, sample: Sequence[Histogram]) -> Iterator[Histogram]:
-    """Divide spans in the proportions of a sample. What was counted exactly keeps its weight."""
+def _divided(
+    total: Histogram, sample: Sequence[Histogram], exact: Sequence[Histogram]
+) -> Iterator[Histogram]:
+    """Divide spans in the proportions of a sample, whose `exact` histograms keep their weight."""
     weight = total.durations.weight
-    exact = [e for e in sample if e.at_s == total.at_s and not e.key.is_estimate]
     remainder = weight - sum(each.durations.weight for each in exact)
     if len(exact) == len(sample) or remainder <= 0:
         exact = []

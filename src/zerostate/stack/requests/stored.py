@@ -129,13 +129,11 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         run: range,
         spans: Sequence[OperationMetrics],
     ) -> RequestCounts:
-        own = _added(self._counted(query, recent, run), query)
-        # The previous minute shows what the spans of a new one mean. It goes to a step without spans.
-        previous = self._counted(query, recent, range(run.start - 1, run.start))
-        example = RequestCounts.join(list(previous)).in_steps(-1, 2**62)
-        return self._estimate(
-            spans, RequestCounts.join([own, replace(example, missing_s=frozenset())])
-        )
+        """Estimate the requests of a run of minutes from its span metrics. Blocks."""
+        known = _added(self._counted(query, recent, run), query)
+        parts = self._counted(query, recent, range(run.start - 1, run.start))
+        previous_minute = RequestCounts.join(list(parts)).in_steps(0, 60)
+        return self._estimate(spans, known, previous=previous_minute)
 
     def _counted(
         self, query: MetricsQuery, recent: Recent[RequestCounts], minutes: range
