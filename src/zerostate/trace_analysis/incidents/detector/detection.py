@@ -8,7 +8,7 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from typing import Final, final
+from typing import Final, NamedTuple, final
 
 import numpy as np
 
@@ -61,8 +61,8 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 from zerostate.trace_analysis.reading.columns.spans import Array
 from zerostate.trace_analysis.reading.tables.conventions import NETWORK_CHECKS
 
-_BATCH_CELLS: Final = 20_000
-"""Short tracks are first tested together, which takes a fraction of the time."""
+_CHUNK_CELLS: Final = 20_000
+"""Short tracks are first tested in chunks of this size, which takes a fraction of the time."""
 
 
 _ASSUMED_SUCCESSES: Final = 100
@@ -99,6 +99,11 @@ def advance(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
         with batch.problems.isolate("the detection of a symptom"):
             recent = symptom(recent, batch)
     return past + recent
+
+
+class _TrackCells(NamedTuple):
+    track: Track
+    cells: Array
 
 
 @final
@@ -176,19 +181,29 @@ class _Detector:
         for track in tracks:
             by_test[self._test(track, self._batch.since_s)].append(track)
         for test, own in by_test.items():
-            pending, parts, size = [], [], 0
-            for track in own:
-                pending.append(track)
-                parts.append(self._comparable(self._cells(track), track))
-                size += len(parts[-1])
-                if size >= _BATCH_CELLS or track is own[-1]:
-                    owners = np.repeat(np.arange(len(pending)), list(map(len, parts)))
-                    cells = concatenate(parts)
-                    found = significant_windows(owners, self._steps(cells), cells, test)
-                    yield from (
-                        pending[at] for at in {owners[a.window.start] for a in found}
-                    )
-                    pending, parts, size = [], [], 0
+            for chunk in self._chunks(own):
+                yield from self._significant_in(chunk, test)
+
+    def _chunks(self, tracks: Sequence[Track]) -> Iterator[list[_TrackCells]]:
+        """Yield tracks with their histogram rows, in chunks of about `_CHUNK_CELLS` rows."""
+        chunk, size = [], 0
+        for track in tracks:
+            cells = self._comparable(self._cells(track), track)
+            chunk.append(_TrackCells(track, cells))
+            size += len(cells)
+            if size >= _CHUNK_CELLS:
+                yield chunk
+                chunk, size = [], 0
+        if chunk:
+            yield chunk
+
+    def _significant_in(self, chunk: Sequence[_TrackCells], test: Test) -> list[Track]:
+        """Test several tracks at once, and return those that have a significant window."""
+        cells = concatenate([each.cells for each in chunk])
+        owners = np.repeat(np.arange(len(chunk)), [len(each.cells) for each in chunk])
+        found = significant_windows(owners, self._steps(cells), cells, test)
+        significant = {owners[each.window.start] for each in found}
+        return [chunk[at].track for at in significant]
 
     def _nested(self, outer: Sequence[Change], known: Sequence[Change]) -> list[Change]:
         """Detect a severe slowdown that begins while a milder one is still going on.
