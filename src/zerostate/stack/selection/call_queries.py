@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, final
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.selection.request_queries import (
@@ -41,7 +41,8 @@ def call_queries(
 ) -> TraceQueries:
     """Return the queries for the calls of an edge, given the services at its ends."""
     if edge.connection in (Connection.REQUEST, Connection.MESSAGING):
-        calls, failed, rejected = _between_services(edge, client, server)
+        between = _CallsBetweenServices(edge, client, server)
+        calls, failed, rejected = between.all(), between.failed(), between.rejected()
     else:
         calls, failed, rejected = _with_one_end(edge, client, server)
     queries = TraceQueries(all=calls)
@@ -69,33 +70,55 @@ def _with_one_end(
     return scope.spans(), scope.spans(failed), scope.spans(REJECTED_SPAN)
 
 
-def _between_services(
-    edge: CallMetrics, client: Scope, server: Scope
-) -> tuple[str, str, str]:
-    """Like `_with_one_end`. A call has the outcome of its request, unless only the call failed."""
-    is_message = edge.connection == Connection.MESSAGING
-    sending = client.of_kind(SpanKind.PRODUCER if is_message else SpanKind.CLIENT)
-    # Only within one service, or to tell requests from messages, do the span kinds matter.
-    parents = client.spans("" if is_message else "kind != producer")
-    received = server
-    if (edge.client, edge.client_namespace) == (edge.server, edge.server_namespace):
-        parents = sending.spans()
-        received = server.where("work:kind != nil")
-    succeeded = received.spans(f"work:outcome = {WorkOutcome.SUCCEEDED}")
-    calls = [f"{parents} > {received.spans()}"]
-    failures = [
-        f"{parents} > {received.spans(FAILED)}",
-        f"{succeeded} < {sending.spans(FAILED_SPAN)}",
-    ]
-    rejections = [
-        f"{parents} > {received.spans(REJECTED)}",
-        f"{succeeded} < {sending.spans(REJECTED_SPAN)}",
-    ]
-    if condition := edge_condition(edge):
-        to_peers = client.of_kind(SpanKind.CLIENT).where(condition)
-        calls.append(to_peers.spans())
-        failures.append(f"{received.spans()} !< {to_peers.spans(FAILED_SPAN)}")
-    return union_of(calls), union_of(failures), union_of(rejections)
+@final
+class _CallsBetweenServices:
+    """The queries for the requests or messages that one service sends to another.
+
+    A call has the outcome of the callee's span. If that succeeded or is missing, the
+    caller's span decides.
+    """
+
+    def __init__(self, edge: CallMetrics, client: Scope, server: Scope) -> None:
+        is_message = edge.connection == Connection.MESSAGING
+        kind = SpanKind.PRODUCER if is_message else SpanKind.CLIENT
+        self._sent = client.of_kind(kind)
+        # Only within one service, or to tell requests from messages, do the span kinds matter.
+        if (edge.client, edge.client_namespace) == (edge.server, edge.server_namespace):
+            self._parents = self._sent
+            self._received = server.where("work:kind != nil")
+        else:
+            self._parents = client if is_message else client.where("kind != producer")
+            self._received = server
+        # A call that the callee has not recorded can be found only by its address.
+        address = edge_condition(edge)
+        self._sent_to_address = (
+            client.of_kind(SpanKind.CLIENT).where(address) if address else None
+        )
+
+    def all(self) -> str:
+        queries = [self._by_callee()]
+        if self._sent_to_address:
+            queries.append(self._sent_to_address.spans())
+        return union_of(queries)
+
+    def failed(self) -> str:
+        queries = [self._by_callee(FAILED), self._by_caller(FAILED_SPAN)]
+        if self._sent_to_address:
+            failed_calls = self._sent_to_address.spans(FAILED_SPAN)
+            queries.append(f"{self._received.spans()} !< {failed_calls}")
+        return union_of(queries)
+
+    def rejected(self) -> str:
+        return union_of([self._by_callee(REJECTED), self._by_caller(REJECTED_SPAN)])
+
+    def _by_callee(self, *terms: str) -> str:
+        """Return a query for the callee's spans that match `terms`."""
+        return f"{self._parents.spans()} > {self._received.spans(*terms)}"
+
+    def _by_caller(self, term: str) -> str:
+        """Return a query for the caller's spans that match `term` although the callee succeeded."""
+        succeeded = self._received.spans(f"work:outcome = {WorkOutcome.SUCCEEDED}")
+        return f"{succeeded} < {self._sent.spans(term)}"
 
 
 def edge_condition(edge: CallMetrics) -> str:
