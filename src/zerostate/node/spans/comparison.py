@@ -3,6 +3,8 @@
 import logging
 import secrets
 from collections import Counter
+from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Final, final
 
 import trio
@@ -34,6 +36,30 @@ MAX_GUESSES: Final = 128
 _logger: Final = logging.getLogger("zerostate.node")
 
 
+class _Verdict(Enum):
+    """Whether a requester exports to the same backend as this peer."""
+
+    UNKNOWN = auto()
+    SHARED = auto()
+    SEPARATE = auto()
+
+
+@dataclass(slots=True)
+class _Connection:
+    """What is known about a requester until it disconnects."""
+
+    requester: PeerId
+    export: OwnExport
+    verdict: _Verdict = _Verdict.UNKNOWN
+
+    @property
+    def needs_new_export(self) -> bool:
+        """Whether it is time to measure the clock offset again, or to retry a failed comparison."""
+        if self.verdict is _Verdict.SEPARATE:
+            return False
+        return trio.current_time() - self.export.created_s >= MAX_OFFSET_AGE_S
+
+
 @final
 class BackendComparisons:
     """Determines, once per connection, whether a requester shares this peer's backend."""
@@ -54,23 +80,21 @@ class BackendComparisons:
         self._encoder = encoder
         self._nursery = nursery
         self._counts = counts
-        self._exports: dict[PeerId, OwnExport] = {}
-        self._results: dict[PeerId, bool] = {}
+        self._connections: dict[PeerId, _Connection] = {}
         self._guesses: Counter[PeerId] = Counter()
         self._window_start_s = trio.current_time()
 
     def export_for(self, requester: PeerId) -> OwnExport:
         """Return the export for a new task's spans, which is decided within `TIMEOUT_S`."""
-        export = self._exports.get(requester)
-        if export is not None and (
-            self._results.get(requester) is False
-            or trio.current_time() - export.created_s < MAX_OFFSET_AGE_S
-        ):
-            return export
-        decide = self._follow_connection if export is None else self._decide
-        export = self._exports[requester] = OwnExport(self._encoder)
-        start_clean(self._nursery, decide, requester, export)
-        return export
+        connection = self._connections.get(requester)
+        if connection is None:
+            connection = _Connection(requester, OwnExport(self._encoder))
+            self._connections[requester] = connection
+            start_clean(self._nursery, self._follow, connection, connection.export)
+        elif connection.needs_new_export:
+            connection.export = OwnExport(self._encoder)
+            start_clean(self._nursery, self._decide, connection, connection.export)
+        return connection.export
 
     async def respond(self, member: PeerId, request: bytes) -> bytes:
         """Return the response to a member's comparison.
@@ -83,22 +107,24 @@ class BackendComparisons:
         test = EqualityTest(identity, member=member, requester=self._peers.peer_id)
         return test.respond(request)
 
-    async def _follow_connection(self, requester: PeerId, export: OwnExport) -> None:
-        await self._decide(requester, export)
-        # The requester may return with other settings.
-        await self._peers.wait_lost(requester)
-        del self._exports[requester]
-        self._results.pop(requester, None)
+    async def _follow(self, connection: _Connection, export: OwnExport) -> None:
+        """Decide the first export of a connection, and forget the connection when it is lost."""
+        await self._decide(connection, export)
+        await self._peers.wait_lost(connection.requester)
+        del self._connections[connection.requester]
+        # The requester may return with other settings, even while a decision is pending.
+        connection.verdict = _Verdict.UNKNOWN
 
-    async def _decide(self, requester: PeerId, export: OwnExport) -> None:
+    async def _decide(self, connection: _Connection, export: OwnExport) -> None:
+        requester = connection.requester
         is_shared, offset_ns = False, 0
         try:
             with trio.fail_after(TIMEOUT_S):
                 # Gossip can arrive before the connection to its author exists.
                 await self._peers.wait_here(requester)
-                if requester not in self._results:
-                    self._results[requester] = await self._compare(requester)
-                if self._results[requester]:
+                if connection.verdict is _Verdict.UNKNOWN:
+                    connection.verdict = await self._compare(requester)
+                if connection.verdict is _Verdict.SHARED:
                     ahead_ns = await clock_offset_ns(
                         self._peers, self._clock, requester
                     )
@@ -112,7 +138,7 @@ class BackendComparisons:
         finally:
             export.decide(is_shared=is_shared, offset_ns=offset_ns)
 
-    async def _compare(self, requester: PeerId) -> bool:
+    async def _compare(self, requester: PeerId) -> _Verdict:
         identity = await self._identity_for(requester)
         test = EqualityTest(identity, member=self._peers.peer_id, requester=requester)
         body = pb.ReturnedSpans(comparison=test.point).SerializeToString()
@@ -120,7 +146,7 @@ class BackendComparisons:
         # Releases up to 0.6.0 ignore the comparison.
         is_shared = bool(response) and test.is_equal(response)
         self._counts[f"spans.backend.{'shared' if is_shared else 'separate'}"] += 1
-        return is_shared
+        return _Verdict.SHARED if is_shared else _Verdict.SEPARATE
 
     async def _identity_for(self, peer_id: PeerId) -> str:
         """Charge the peer one guess. An uncertain identity is random, so it never matches."""
