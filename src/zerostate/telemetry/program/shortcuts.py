@@ -26,9 +26,6 @@ DJANGO_MIDDLEWARE: Final = (
     "opentelemetry.instrumentation.django.middleware.otel_middleware"
 )
 
-MAX_KEY_SETS: Final = 64
-"""Combinations of attribute names to cache. The instrumentations produce a few."""
-
 _CAPTURED_HEADERS: Final = {
     "collect_custom_request_headers_attributes": (
         "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_SERVER_REQUEST"
@@ -42,11 +39,7 @@ _CAPTURED_HEADERS: Final = {
 
 def install_shortcuts() -> None:
     """Adapt the instrumentations when they are imported."""
-    patch_when_imported(
-        "opentelemetry.instrumentation._semconv",
-        _tabulate_conventions,
-        _cache_metric_keys,
-    )
+    patch_when_imported("opentelemetry.instrumentation._semconv", _tabulate_conventions)
     when_imported("opentelemetry.util.http", _read_variables_quickly)
     # FastAPI asks for the meter provider, which is unset, twice in each request.
     patch_when_imported("opentelemetry.metrics._internal", _read_variables_quickly)
@@ -66,32 +59,6 @@ def _tabulate_conventions(module: Any) -> None:
     for name in ("_report_old", "_report_new"):
         if is_reported := getattr(module, name, None):
             setattr(module, name, tuple(filter(is_reported, modes)).__contains__)
-
-
-def _cache_metric_keys(module: Any) -> None:
-    """Select the attributes of a request's metrics once for each combination of names."""
-
-    def cached(select: Callable[..., dict[str, object]]) -> object:
-        known: dict[tuple[object, ...], tuple[object, tuple[str, ...]]] = {}
-
-        def select_known(attrs: Any, *args: object, **kwargs: object) -> object:
-            if kwargs:
-                return select(attrs, *args, **kwargs)
-            # The other arguments are constants. An entry keeps them alive, with their ids.
-            key = (*attrs, *map(id, args))
-            if (entry := known.get(key)) is None:
-                if len(known) >= MAX_KEY_SETS:
-                    known.clear()
-                entry = known[key] = args, tuple(select(attrs, *args))
-            return {name: attrs[name] for name in entry[1]}
-
-        return select_known
-
-    for name in (
-        "_filter_semconv_active_request_count_attr",
-        "_filter_semconv_duration_attrs",
-    ):
-        setattr(module, name, cached(getattr(module, name)))
 
 
 def _quick_environ() -> Any:

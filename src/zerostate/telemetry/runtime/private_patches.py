@@ -181,14 +181,7 @@ PATCHES: Final = {
         STANDARD_LIBRARY, loss=_NO_JOINS, frames=(_joins("Condition.wait"),)
     ),
     f"{_CONTRIB}._semconv": Patch(
-        _contrib(),
-        (
-            "_StabilityMode",
-            "_filter_semconv_active_request_count_attr",
-            "_filter_semconv_duration_attrs",
-            "_report_new",
-            "_report_old",
-        ),
+        _contrib(), ("_StabilityMode", "_report_new", "_report_old")
     ),
     f"{_CONTRIB}.asyncpg": Patch(
         _contrib("-asyncpg"),
