@@ -6,7 +6,7 @@ lasting id, and keeps the transitions from which notifications are sent.
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple, final
 
 from zerostate.trace_analysis.incidents.detector.records import Status, track_hash
@@ -125,6 +125,29 @@ class IncidentRecord:
         return next((e for e in reversed(self.transitions) if e.kind is kind), None)
 
 
+class _State(Enum):
+    """Where an incident stands at the start of a round. It is derived, and not stored."""
+
+    HELD = auto()
+    """A hold keeps it from opening."""
+    PENDING = auto()
+    """It will open, or open again, if it is still found after a short wait."""
+    CONFIRMED = auto()
+    """That wait has passed."""
+    OPEN = auto()
+    CLOSED = auto()
+    """It was closed, and its fault has not gone on since."""
+
+
+class _Event(Enum):
+    """What a round observes of an incident's fault."""
+
+    ONGOING = auto()
+    SETTLING = auto()
+    """It has ended or has no data, but too recently to be sure."""
+    OVER = auto()
+
+
 @final
 class Round:
     """One update of the stored incidents, from those that the latest evaluation has found.
@@ -214,39 +237,77 @@ class Round:
         )
 
     def _advanced(self, record: IncidentRecord, incident: Incident) -> IncidentRecord:
+        """Apply the state machine of an incident that this round has found."""
+        event = self._event(incident)
+        match self._state(record, incident, event), event:
+            case _State.HELD, _Event.ONGOING:
+                # The time for which a fault goes on under a hold counts towards the wait.
+                record = self._awaiting(record, Kind.OPENED)
+            case _State.PENDING, _:
+                record = self._awaiting(record, Kind.OPENED)
+            case _State.CONFIRMED, _Event.ONGOING:
+                record = self._updated(self._opened(record, incident), incident)
+            case _State.CONFIRMED, _Event.SETTLING:
+                record = self._opened(record, incident)
+            case _State.CONFIRMED, _Event.OVER:
+                record = self._backdated(record, incident)
+            case _State.OPEN, _Event.ONGOING:
+                record = self._updated(record, incident)
+            case _State.OPEN, _Event.OVER if self._is_current:
+                record = self._closed(record, incident)
+            case _:
+                # It stays held, open or closed, and no transition is due.
+                record = self._awaiting(record, None)
+        return record
+
+    def _event(self, incident: Incident) -> _Event:
         status = incident.status(self._now_s)
-        is_over = (
-            status is not Status.ONGOING
-            and self._now_s - incident.end_s >= _settling_s(incident, status)
+        if status is Status.ONGOING:
+            return _Event.ONGOING
+        if self._now_s - incident.end_s < _settling_s(incident, status):
+            return _Event.SETTLING
+        return _Event.OVER
+
+    def _state(
+        self, record: IncidentRecord, incident: Incident, event: _Event
+    ) -> _State:
+        if record.is_open:
+            return _State.OPEN
+        if record.state is Kind.CLOSED and not _has_resumed(record, incident, event):
+            return _State.CLOSED
+        if incident.hold:
+            return _State.HELD
+        if record.due is Kind.OPENED and self._has_waited(record):
+            return _State.CONFIRMED
+        return _State.PENDING
+
+    def _opened(
+        self, record: IncidentRecord, incident: Incident, at_s: float = 0
+    ) -> IncidentRecord:
+        return replace(
+            self._transition(record, Kind.OPENED, record.origin, at_s),
+            reported=incident.severity,
+            reported_failures=incident.requests[1],
+            topics=(incident.topic,),
+            origin="",
         )
-        # An incident that is already over, as in an import, keeps the times of its telemetry.
-        is_past = is_over and not record.is_open
-        if not record.is_open:
-            # A closed incident opens again only if it has gone on since.
-            is_news = record.state is not Kind.CLOSED or (
-                status is Status.ONGOING
-                or incident.end_s > record.transitions[-1].at_s + is_over * SETTLE_S
-            )
-            # The time for which a fault has gone on under a hold already confirms it.
-            is_due = is_news and (status is Status.ONGOING or not incident.hold)
-            record = self._awaiting(record, Kind.OPENED if is_due else None)
-            if incident.hold or not self._has_waited(record):
-                return record
-            at_s = incident.episodes[0].alarm_s if is_past and not record.state else 0
-            record = self._transition(record, Kind.OPENED, record.origin, at_s)
-            record = replace(
-                record,
-                reported=incident.severity,
-                reported_failures=incident.requests[1],
-                topics=(incident.topic,),
-                origin="",
-            )
-        if is_over and self._is_current:
-            at_s = incident.end_s if is_past else 0
-            return self._transition(record, Kind.CLOSED, status.value, at_s)
-        if status is not Status.ONGOING:
-            return self._awaiting(record, None)
-        return self._updated(record, incident)
+
+    def _closed(
+        self, record: IncidentRecord, incident: Incident, at_s: float = 0
+    ) -> IncidentRecord:
+        status = incident.status(self._now_s)
+        return self._transition(record, Kind.CLOSED, status.value, at_s)
+
+    def _backdated(self, record: IncidentRecord, incident: Incident) -> IncidentRecord:
+        """Open and close an incident that is already over, as in an import, at the times of its telemetry.
+
+        One that has earlier transitions opens now. It stays open while the evaluation lags.
+        """
+        opened_s = self._now_s if record.transitions else incident.episodes[0].alarm_s
+        record = self._opened(record, incident, opened_s)
+        if not self._is_current:
+            return record
+        return self._closed(record, incident, incident.end_s)
 
     def _updated(self, record: IncidentRecord, incident: Incident) -> IncidentRecord:
         now, reported = incident.severity, record.reported
@@ -361,6 +422,14 @@ def _settling_s(incident: Incident, status: Status) -> float:
         return UNCONFIRMED_S
     is_intermittent = status is Status.RECOVERED and len(incident.periods_s) > 1
     return SETTLE_S + is_intermittent * RECURRENCE_S
+
+
+def _has_resumed(closed: IncidentRecord, incident: Incident, event: _Event) -> bool:
+    """Return whether the fault of a closed incident has gone on since it was closed."""
+    if event is _Event.ONGOING:
+        return True
+    margin_s = SETTLE_S if event is _Event.OVER else 0
+    return incident.end_s > closed.transitions[-1].at_s + margin_s
 
 
 def _marks(incident: Incident) -> tuple[str, ...]:

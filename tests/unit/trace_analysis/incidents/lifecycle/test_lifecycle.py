@@ -14,7 +14,12 @@ from zerostate.trace_analysis.incidents.episodes.without_spans import (
     episode_without_spans,
 )
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
-from zerostate.trace_analysis.incidents.lifecycle.rounds import Round
+from zerostate.trace_analysis.incidents.lifecycle.rounds import (
+    IncidentRecord,
+    Kind,
+    Round,
+    Transition,
+)
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 from zerostate.trace_analysis.incidents.shared.facts import fact
@@ -62,6 +67,72 @@ def _opened(**fields):
     [key] = lifecycle.play(120, lambda at: [_incident(at, **fields)])
     assert lifecycle.kinds(key) == ["opened"]
     return lifecycle, key
+
+
+_NOW_S = 1_000
+_FAULTS = {
+    "ongoing": _incident(_NOW_S),
+    "settling": _incident(_NOW_S - 30, is_open=False),
+    "over": _incident(_NOW_S - 300, is_open=False),
+}
+
+
+def _after(kind, at_s):
+    return {"transitions": (Transition(1, kind, at_s),)}
+
+
+_WAITED = {"due": Kind.OPENED, "due_s": _NOW_S - 15}
+_RECORDS = {
+    "new": {},
+    "waiting": _WAITED | {"due_s": _NOW_S - 14},
+    "held": _WAITED,
+    "confirmed": _WAITED,
+    "open": _after(Kind.OPENED, 100) | {"due": Kind.WITHDRAWN},
+    "closed lately": _after(Kind.CLOSED, _NOW_S - 20) | _WAITED,
+    "closed long ago": _after(Kind.CLOSED, 100) | _WAITED,
+}
+
+
+@pytest.mark.parametrize(
+    ("state", "fault", "transitions", "due"),
+    [
+        ("new", "ongoing", [], "opened"),
+        ("new", "over", [], "opened"),
+        ("waiting", "ongoing", [], "opened"),
+        ("held", "ongoing", [], "opened"),
+        ("held", "settling", [], None),
+        ("held", "over", [], None),
+        ("confirmed", "ongoing", [("opened", _NOW_S)], None),
+        ("confirmed", "settling", [("opened", _NOW_S)], None),
+        ("confirmed", "over", [("opened", 10), ("closed", _NOW_S - 300)], None),
+        ("open", "ongoing", [], "revised"),
+        ("open", "settling", [], None),
+        ("open", "over", [("closed", _NOW_S)], None),
+        ("closed lately", "ongoing", [("opened", _NOW_S)], None),
+        ("closed lately", "settling", [], None),
+        ("closed lately", "over", [], None),
+        ("closed long ago", "settling", [("opened", _NOW_S)], None),
+        (
+            "closed long ago",
+            "over",
+            [("opened", _NOW_S), ("closed", _NOW_S - 300)],
+            None,
+        ),
+    ],
+)
+def test_round_follows_the_state_machine(state, fault, transitions, due):
+    incident = _FAULTS[fault]
+    if state == "held":
+        incident = replace(incident, hold=Hold("test", fact("gaps"), 0, is_listed=True))
+    old = IncidentRecord(id=incident.derived_id, start_s=0, end_s=0, **_RECORDS[state])
+    step = Round({old.id: old}, _NOW_S, is_current=True)
+
+    step.advance([incident], [])
+
+    new = step.records[old.id]
+    added = new.transitions[len(old.transitions) :]
+    assert [(each.kind, each.at_s) for each in added] == transitions
+    assert new.due == due
 
 
 def test_incident_that_disappears_at_once_never_opens():
