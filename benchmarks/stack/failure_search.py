@@ -8,7 +8,7 @@ attribute. The search is the one that the stack's own figure links to.
     python -m benchmarks.stack.failure_search [--against CHECKOUT] --clickhouse
 
 Measures ClickHouse's engine (chdb) instead, during the round of evaluation in the middle of a
-period of error groups. The stack samples so many spans, so it must search for such failures.
+slot of error groups. The stack samples so many spans, so it must search for such failures.
 """
 
 import argparse
@@ -50,7 +50,7 @@ EXPORT_REQUESTS = 400
 HOUR_NS = 3600 * 10**9
 ROUNDS = 5
 ROUND_S = 30
-PERIOD_S = 600
+SLOT_S = 600
 SPANS_PER_S = 1_000
 EXPORT_PODS = 25
 MAX_ATTEMPTS = 3
@@ -201,9 +201,9 @@ def evaluate_and_pause_s(engine: Engine, stack: Server, times_s: range) -> float
 
 
 def measure_clickhouse(checkouts: list[Path | None]) -> None:
-    first_s = (int(time.time()) - PERIOD_S) // PERIOD_S * PERIOD_S
-    period_s = range(first_s, first_s + PERIOD_S)
-    earlier_s = period_s[: PERIOD_S // 2 - ROUND_S]
+    first_s = (int(time.time()) - SLOT_S) // SLOT_S * SLOT_S
+    slot_s = range(first_s, first_s + SLOT_S)
+    earlier_s = slot_s[: SLOT_S // 2 - ROUND_S]
     with ExitStack() as cleanup:
         engine = cleanup.enter_context(running_engine())
         store_rounds(engine, earlier_s)
@@ -212,9 +212,9 @@ def measure_clickhouse(checkouts: list[Path | None]) -> None:
             running = running_stack(checkout, ZEROSTATE_STORE=engine.url)
             stacks.append(cleanup.enter_context(running))
             cleanup.callback(os.kill, stacks[-1].pid, signal.SIGCONT)
-            evaluate_and_pause_s(engine, stacks[-1], period_s)
+            evaluate_and_pause_s(engine, stacks[-1], slot_s)
         store_rounds(engine, range(earlier_s.stop, earlier_s.stop + ROUND_S))
-        used_s = [evaluate_and_pause_s(engine, each, period_s) for each in stacks]
+        used_s = [evaluate_and_pause_s(engine, each, slot_s) for each in stacks]
     report("the queries of a round", used_s, "s of the engine's CPU time")
 
 

@@ -16,7 +16,7 @@ from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.selection.span_set import SpanSet
-from zerostate.stack.store.capabilities import period_sample
+from zerostate.stack.store.capabilities import window_sample
 from zerostate.stack.store.memory import MemoryStore
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql import parse
@@ -62,7 +62,7 @@ def _reference(max_spans):
         return await _diagnose(store.reader)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(period_sample, "STEP_SPANS", max_spans)
+        patch.setattr(window_sample, "STEP_SPANS", max_spans)
         return asyncio.run(run())
 
 
@@ -72,7 +72,7 @@ def test_diagnoses_equal_the_reference(
 ):
     if backend[0] == "memory":
         pytest.skip("the memory store is the reference")
-    monkeypatch.setattr(period_sample, "STEP_SPANS", max_spans)
+    monkeypatch.setattr(window_sample, "STEP_SPANS", max_spans)
 
     body, causes = query_shared_store([_TRAFFIC], _diagnose)
 

@@ -49,7 +49,7 @@ def test_store_reads_the_schedules_of_messages(with_store):
 
     async def scenario(store):
         await store.write(spans.batch())
-        return await adapt_reader(store.reader).samples.of_period(
+        return await adapt_reader(store.reader).samples.of_window(
             T0_NS, T0_NS + 10**10 - 1
         )
 

@@ -15,7 +15,7 @@ from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store import DurableStore, MemoryStore, StoreBounds
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.stack.store.capabilities import period_sample
+from zerostate.stack.store.capabilities import window_sample
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
@@ -59,10 +59,10 @@ def _busy():
     ]
 
 
-def _period(first_s, end_s):
+def _window(first_s, end_s):
     def read(reader):
         first_ns, end_ns = T0_NS + first_s * NS_PER_S, T0_NS + end_s * NS_PER_S
-        return adapt_reader(reader).samples.of_period(first_ns, end_ns - 1)
+        return adapt_reader(reader).samples.of_window(first_ns, end_ns - 1)
 
     return read
 
@@ -92,7 +92,7 @@ def _contents(spans):
 
 @cache
 def _expected_of_busy(*times_s):
-    return _contents(_reference(_busy(), _period(*times_s)))
+    return _contents(_reference(_busy(), _window(*times_s)))
 
 
 def _totals(spans):
@@ -104,13 +104,13 @@ def _totals(spans):
     return counts, weights
 
 
-def test_of_period_of_an_empty_range_has_no_spans(query_store):
+def test_of_window_of_an_empty_range_has_no_spans(query_store):
     stored = [batch(of_service("api", span(1, 1), span(1, 2, start_ms=50_000)))]
 
-    assert len(query_store(stored, _period(10, 20)).rows) == 0
+    assert len(query_store(stored, _window(10, 20)).rows) == 0
 
 
-def test_of_period_includes_earlier_spans_that_reach_into_it(query_store):
+def test_of_window_includes_earlier_spans_that_reach_into_it(query_store):
     times_ms = {
         "too early": (-300_001, 400_000),
         "earliest": (-300_000, 300_000),
@@ -124,33 +124,33 @@ def test_of_period_includes_earlier_spans_that_reach_into_it(query_store):
         for number, (name, (start_ms, duration_ms)) in enumerate(times_ms.items(), 1)
     )
 
-    found = query_store([batch(of_service("api", *spans))], _period(0, 10))
+    found = query_store([batch(of_service("api", *spans))], _window(0, 10))
 
     names = [found.shapes[at].name for at in found.rows["shape"]]
     assert names == ["earliest", "first", "last"]
 
 
-def test_of_period_reads_a_step_at_the_limit_completely(query_store):
+def test_of_window_reads_a_step_at_the_limit_completely(query_store):
     stored = [batch(_requests("api", 2_500, queries=1))]
 
-    found = query_store(stored, _period(0, 10))
+    found = query_store(stored, _window(0, 10))
 
-    assert found.rows["weight"].tolist() == [1] * period_sample.STEP_SPANS
+    assert found.rows["weight"].tolist() == [1] * window_sample.STEP_SPANS
 
 
 @pytest.mark.parametrize("times_s", [(0, 30), (10, 20), (3, 17)])
-def test_of_period_equals_the_reference(backend, query_shared_store, times_s):
+def test_of_window_equals_the_reference(backend, query_shared_store, times_s):
     if backend[0] == "memory":
         pytest.skip("the memory store is the reference")
 
-    found = query_shared_store(_busy(), _period(*times_s))
+    found = query_shared_store(_busy(), _window(*times_s))
 
     assert _contents(found) == _expected_of_busy(*times_s)
     assert found.rows["weight"].max() > 1
 
 
-def test_of_period_samples_only_frequent_strata(query_shared_store):
-    found = query_shared_store(_busy(), _period(0, 30))
+def test_of_window_samples_only_frequent_strata(query_shared_store):
+    found = query_shared_store(_busy(), _window(0, 30))
 
     counts, weights = _totals(found)
     complete = {
@@ -169,7 +169,7 @@ def test_of_period_samples_only_frequent_strata(query_shared_store):
     assert steps[2] == 100
 
 
-def test_of_period_gives_earlier_parents_the_weight_of_their_children(query_store):
+def test_of_window_gives_earlier_parents_the_weight_of_their_children(query_store):
     rng = random.Random(1)
     spans = [
         span(trace, number, parent=number - 1, start_ms=start_ms, duration_ms=20_000)
@@ -177,7 +177,7 @@ def test_of_period_gives_earlier_parents_the_weight_of_their_children(query_stor
         for number, start_ms in enumerate((-15_000, 0, 1, 2), 1)
     ]
 
-    found = query_store([batch(of_service("api", *spans))], _period(0, 10))
+    found = query_store([batch(of_service("api", *spans))], _window(0, 10))
 
     assert set(found.rows["weight"]) == {2}
     assert (found.parents == np.arange(len(found.rows))).sum() * 4 == len(found.rows)
@@ -196,15 +196,15 @@ def _huge_trace_beside(others):
     ]
     job = batch(of_service("job", *rows, *calls, span(_HUGE, 9**9, "import")))
     shop = batch(_requests("shop", others, start_ms=10_000))
-    expected = _contents(_reference([job, shop], _period(0, 20)))
-    return [job, shop], expected, _totals(_reference([shop], _period(0, 20)))[0]
+    expected = _contents(_reference([job, shop], _window(0, 20)))
+    return [job, shop], expected, _totals(_reference([shop], _window(0, 20)))[0]
 
 
 @pytest.mark.parametrize("others", [4_000, 6_000])
-def test_of_period_cuts_a_huge_trace_and_leaves_the_others_alone(query_store, others):
+def test_of_window_cuts_a_huge_trace_and_leaves_the_others_alone(query_store, others):
     stored, expected, alone = _huge_trace_beside(others)
 
-    found = query_store(stored, _period(0, 20))
+    found = query_store(stored, _window(0, 20))
 
     counts, weights = _totals(found)
     # The second step has 2,000 spans of the job, which are all kept.
@@ -223,7 +223,7 @@ def test_reads_pass_the_status_of_every_span(query_store, monkeypatch):
     async def read(reader):
         samples = adapt_reader(reader).samples
         return [
-            await _period(0, 10)(reader),
+            await _window(0, 10)(reader),
             await samples.of_range(T0_NS, T0_NS, 2**16),
             await samples.of_traces([trace_id(1)]),
         ]
@@ -238,7 +238,7 @@ def test_reads_pass_the_status_of_every_span(query_store, monkeypatch):
 
 
 @pytest.mark.parametrize("total_bytes", [10**12, 0], ids=["cached", "no spare memory"])
-def test_of_period_is_independent_of_segments_and_caches(
+def test_of_window_is_independent_of_segments_and_caches(
     tmp_path, monkeypatch, total_bytes
 ):
     monkeypatch.setattr(MEMORY, "total_bytes", total_bytes)
@@ -255,14 +255,14 @@ def test_of_period_is_independent_of_segments_and_caches(
         try:
             for each in spans:
                 await store.write(batch(each))
-            return [await _period(0, 30)(store.reader) for _ in range(2)]
+            return [await _window(0, 30)(store.reader) for _ in range(2)]
         finally:
             await store.aclose()
 
     assert list(map(_contents, asyncio.run(run()))) == [_expected_of_busy(0, 30)] * 2
 
 
-def test_of_period_decodes_a_file_with_long_spans_once(tmp_path, monkeypatch):
+def test_of_window_decodes_a_file_with_long_spans_once(tmp_path, monkeypatch):
     spans = (span(n, 1, duration_ms=n * 10_000) for n in range(1, 6))
     read, files = SegmentFiles.read, []
 
@@ -277,14 +277,14 @@ def test_of_period_decodes_a_file_with_long_spans_once(tmp_path, monkeypatch):
             await store._spans.flush()
             monkeypatch.setattr(SegmentFiles, "read", recorded)
             found = [
-                await _period(at, at + 10)(store.reader) for at in (20, 30, 50, 10)
+                await _window(at, at + 10)(store.reader) for at in (20, 30, 50, 10)
             ]
             return [len(each.rows) for each in found]
         finally:
             await store.aclose()
 
     assert asyncio.run(run()) == [4, 3, 1, 5]
-    # The last period is earlier than those for which spans were cached.
+    # The last window is earlier than those for which spans were cached.
     assert len(files) == 2
 
 
@@ -297,7 +297,7 @@ def test_reads_pass_the_exception_of_a_span(query_store, monkeypatch):
     thrown = Event(name="exception", attributes=(("exception.type", "KeyError"),))
     served = span(1, 1, "GET /thrown", kind=SpanKind.SERVER, events=(thrown,))
 
-    found = query_store([batch(of_service("api", served))], _period(0, 10))
+    found = query_store([batch(of_service("api", served))], _window(0, 10))
 
     assert found.shapes[0].name == "KeyError"
 
@@ -321,7 +321,7 @@ def test_clickhouse_reads_an_attribute_that_is_not_utf8(clickhouse_addresses):
     assert len(asyncio.run(read()).rows) == 1
 
 
-def test_of_period_reads_attributes_without_a_column(query_store):
+def test_of_window_reads_attributes_without_a_column(query_store):
     frequent = tuple((f"key{number}", number) for number in range(40))
     statements = 'SELECT "a" FROM b', "SELECT c FROM d", ""
     calls = [
@@ -340,9 +340,9 @@ def test_of_period_reads_attributes_without_a_column(query_store):
     )
     stored = [batch(of_service("api", *spans))]
 
-    found = query_store(stored, _period(0, 10))
+    found = query_store(stored, _window(0, 10))
 
-    assert _contents(found) == _contents(_reference(stored, _period(0, 10)))
+    assert _contents(found) == _contents(_reference(stored, _window(0, 10)))
     assert {each.text for each in found.shapes} >= set(statements[:2])
 
 
@@ -366,7 +366,7 @@ def test_seal_after_reads_stores_the_same_spans(tmp_path, keys):
         store = DurableStore.open(tmp_path)
         try:
             for each in parts:
-                await _period(0, 10)(store.reader)
+                await _window(0, 10)(store.reader)
                 await store.write(each)
             await store._spans.flush()
             [segment] = store._spans.segment_set.current.segments

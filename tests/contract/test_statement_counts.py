@@ -19,7 +19,7 @@ from zerostate.stack.derived.sources import Sources
 from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.statements import stored as statements
-from zerostate.stack.store.capabilities import period_sample
+from zerostate.stack.store.capabilities import window_sample
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.queries.span_samples import SqlSamples
 from zerostate.stack.triage.store import TriageStore
@@ -116,7 +116,7 @@ def test_statements_are_ranked_with_endpoints_and_lines(with_store):
 def test_calls_of_a_huge_trace_are_counted(
     with_store, monkeypatch, max_pending, requests
 ):
-    monkeypatch.setattr(period_sample, "STEP_SPANS", 20)
+    monkeypatch.setattr(window_sample, "STEP_SPANS", 20)
     monkeypatch.setattr(counting, "_MAX_PENDING_SPANS", max_pending)
     recording = Recording()
     export = recording.add("web GET /export", 49, 22)
@@ -189,7 +189,7 @@ def test_counters_follow_late_spans_and_deletions(with_store, tmp_path, monkeypa
     with_store(scenario)
 
 
-def test_summed_period_stays_exact(with_store, tmp_path, monkeypatch):
+def test_summed_slot_stays_exact(with_store, tmp_path, monkeypatch):
     monkeypatch.setattr(statements, "_MIN_SUMMED_ROWS", 0)
     recording, written = Recording(), []
     start_s = -(T0_NS // 10**9) % 600
@@ -265,7 +265,7 @@ def test_extended_minute_counts_each_call_once(with_store):
         (
             1,
             [
-                (period_sample, "STEP_SPANS", 2),
+                (window_sample, "STEP_SPANS", 2),
                 (SqlSamples, "of_range", too_many_spans),
             ],
             (0, True, True),

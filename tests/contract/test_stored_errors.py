@@ -191,7 +191,7 @@ def test_bug_in_one_diagnosis_does_not_hide_others(
 
 
 @_embedded
-def test_restart_searches_no_period_again(with_stack, monkeypatch):
+def test_restart_searches_no_slot_again(with_stack, monkeypatch):
     async def scenario(stack):
         await stack.write(_failed(1), _failed(2, 2_000))
         await stack.count()
@@ -231,7 +231,7 @@ def test_span_that_arrives_during_a_request_is_counted_by_the_next(with_stack):
 
 
 @_embedded
-def test_trace_that_fails_in_two_periods_counts_once(with_stack):
+def test_trace_that_fails_in_two_slots_counts_once(with_stack):
     async def scenario(stack):
         await stack.write(_failed(1))
         assert await stack.count() == 1

@@ -20,7 +20,7 @@ from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.findings import ranking, sampling
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.statements import stored as stored_statements
-from zerostate.stack.store.capabilities import period_sample
+from zerostate.stack.store.capabilities import window_sample
 from zerostate.stack.triage.store import TriageStore
 
 _MAX_REFRESHES = 20
@@ -129,10 +129,10 @@ _LIMITS = {
         (sampling, "SPANS_PER_TRACE", 2),
         (stored_statements, "_MIN_SUMMED_ROWS", 0),
     ],
-    "huge traces": [(period_sample, "STEP_SPANS", _LOOKUPS)],
+    "huge traces": [(window_sample, "STEP_SPANS", _LOOKUPS)],
     "sampled steps": [
-        (period_sample, "STEP_SPANS", 50),
-        (period_sample, "MIN_QUOTA", 0),
+        (window_sample, "STEP_SPANS", 50),
+        (window_sample, "MIN_QUOTA", 0),
     ],
 }
 """Each lowers a limit, so that the same traffic is above it."""

@@ -30,7 +30,7 @@ from zerostate.trace_analysis.incidents.attribution import (
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.log_templates import Log
-from zerostate.trace_analysis.incidents.measure.saturation import Periods
+from zerostate.trace_analysis.incidents.measure.saturation import ComparedRanges
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.facts import seconds
 from zerostate.trace_analysis.labels.readable_names import readable_name
@@ -101,7 +101,7 @@ async def _reasons(
     now_s, before_s = (
         (each.times[0] / NS_PER_S, each.times[1] / NS_PER_S) for each in sets
     )
-    case = replace(cause.case, periods=Periods(now_s, before_s))
+    case = replace(cause.case, ranges=ComparedRanges(now_s, before_s))
     if now_s == before_s:
         # Logs and metrics cannot be divided between two sets of the same time.
         return await evidence.without_signals().reasons(case)

@@ -197,7 +197,7 @@ class EvidenceReader:
     async def _log_changes(self, case: Case) -> list[LogPattern]:
         if self.logs is None:
             return []
-        (start_s, end_s), (first_s, last_s) = case.periods
+        (start_s, end_s), (first_s, last_s) = case.ranges
         # A cause is logged before the first request suffers from it.
         lead_s = ONSET_S if last_s == start_s else 0
         # The time before any telemetry would make every message look new.

@@ -1,4 +1,4 @@
-"""The statements and requests of a period's sample, with those of the huge traces that it has cut."""
+"""The statements and requests of a window's sample, with those of the huge traces that it has cut."""
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
@@ -10,8 +10,8 @@ import numpy as np
 from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.derived.request_counts import RequestCounts
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store.capabilities.period_sample import STEP_NS, STEP_S
 from zerostate.stack.store.capabilities.span_samples import BUCKETS, SpanSamples
+from zerostate.stack.store.capabilities.window_sample import STEP_NS, STEP_S
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.queries.span_samples import Converted, joined
 from zerostate.trace_analysis.incidents.measure.statement_counts import StatementCounts
@@ -35,7 +35,7 @@ class Counts(NamedTuple):
 
     @classmethod
     def missing(cls, times_s: range) -> Self:
-        """Return the record that a period could not be counted."""
+        """Return the record that a window could not be counted."""
         steps_s = times_s[::STEP_S]
         return cls(
             StatementCounts(inexact_s=frozenset(steps_s)),
@@ -46,7 +46,7 @@ class Counts(NamedTuple):
         return Counts(self.statements.during(times_s), self.requests.during(times_s))
 
 
-async def count_period(
+async def count_window(
     samples: SpanSamples,
     rates: InferredRates,
     sample: Spans,

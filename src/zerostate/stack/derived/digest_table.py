@@ -1,4 +1,4 @@
-"""The stored digests of one kind: those of each period, and longer ones merged from them."""
+"""The stored digests of one kind: those of each slot, and longer ones merged from them."""
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from importlib.metadata import version
@@ -7,10 +7,11 @@ from typing import Final, Generic, TypeVar, final
 from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.records import pack, unpack
 
-PERIOD_MINUTES: Final = 10
+SLOT_MINUTES: Final = 10
+"""The length of a slot, the time that one digest covers. Slots are numbered from the epoch."""
 
 LENGTHS: Final = (144, 12, 1)
-"""The periods in a digest: a day, two hours, or one. A week is read in at most 50 rows."""
+"""The slots in a digest: a day, two hours, or one. A week is read in at most 50 rows."""
 
 _Digest = TypeVar("_Digest")
 
@@ -39,7 +40,7 @@ class DigestTable(Generic[_Digest]):
         self._lengths = lengths
 
     def sequences(self) -> dict[int, int]:
-        """Return the sequence number of the change feed up to which each period is digested."""
+        """Return the sequence number of the change feed up to which each slot is digested."""
         self._database.rows(
             "delete from digests where name = ? and revision != ?",
             *(self._name, self._revision),
@@ -60,7 +61,7 @@ class DigestTable(Generic[_Digest]):
         return rows[0][0] if rows else None
 
     def store(self, digests: Mapping[int, _Digest | None], sequence: int) -> None:
-        """Replace the digests of periods, or remove those that are None."""
+        """Replace the digests of slots, or remove those that are None."""
         contents = {n: pack(each) for n, each in digests.items() if each is not None}
         outdated = {
             (self._name, size, n // size) for n in digests for size in self._lengths
@@ -73,22 +74,22 @@ class DigestTable(Generic[_Digest]):
             for number, content in contents.items():
                 self._insert(1, number, sequence, content)
 
-    def rewrite(self, period: int, digest: _Digest) -> None:
-        """Store another form of a period's digest, from which the same long ones result."""
+    def rewrite(self, slot: int, digest: _Digest) -> None:
+        """Store another form of a slot's digest, from which the same long ones result."""
         self._database.rows(
             "update digests set content = ? where name = ? and length = 1 and number = ?",
-            *(pack(digest), self._name, period),
+            *(pack(digest), self._name, slot),
         )
 
     def covering(
         self,
-        periods: range,
+        slots: range,
         *,
         alone: Collection[int] = (),
         step_starts: Collection[int] = (),
         max_length: int = LENGTHS[0],
     ) -> Iterator[_Digest]:
-        """Yield the fewest digests that cover periods. The first and the last are also `alone`.
+        """Yield the fewest digests that cover slots. The first and the last are also `alone`.
 
         No merged digest crosses one of the minutes in `step_starts`.
         """
@@ -97,36 +98,36 @@ class DigestTable(Generic[_Digest]):
             merged = {key for key in self._merged_keys() if key[0] <= max_length}
             merged -= {(length, n // length) for n in alone for length in self._lengths}
             merged -= {
-                (length, minute // (length * PERIOD_MINUTES))
+                (length, minute // (length * SLOT_MINUTES))
                 for minute in step_starts
                 for length in self._lengths
-                if minute % (length * PERIOD_MINUTES)
+                if minute % (length * SLOT_MINUTES)
             }
-            inner = range(periods.start + 1, periods.stop - 1)
+            inner = range(slots.start + 1, slots.stop - 1)
             keys = dict.fromkeys(
-                _key(n, inner, merged, self._lengths) for n in self._periods(periods)
+                _key(n, inner, merged, self._lengths) for n in self._slots(slots)
             )
             contents = [self._content(number, length) for length, number in keys]
         return (unpack(each, self._kind) for each in contents if each is not None)
 
     def merge_settled(self, unsettled: Collection[int]) -> None:
-        """Merge the missing long digests that have none of the `unsettled` periods."""
-        periods, merged = self._periods(range(2**62)), self._merged_keys()
+        """Merge the missing long digests that have none of the `unsettled` slots."""
+        slots, merged = self._slots(range(2**62)), self._merged_keys()
         for length, shorter in zip(
             self._lengths[-2::-1], self._lengths[:0:-1], strict=True
         ):
-            numbers = {n // length for n in periods} - {n // length for n in unsettled}
+            numbers = {n // length for n in slots} - {n // length for n in unsettled}
             count = length // shorter
             for number in (n for n in numbers if (length, n) not in merged):
                 own = (self.get(number * count + at, shorter) for at in range(count))
                 digest = self._merge([each for each in own if each is not None])
                 self._insert(length, number, 0, pack(digest))
 
-    def _periods(self, periods: range) -> list[int]:
+    def _slots(self, slots: range) -> list[int]:
         rows = self._database.rows(
             "select number from digests where name = ? and length = 1"
             " and number >= ? and number < ? order by number",
-            *(self._name, periods.start, periods.stop),
+            *(self._name, slots.start, slots.stop),
         )
         return [number for (number,) in rows]
 
@@ -142,15 +143,15 @@ class DigestTable(Generic[_Digest]):
 
 
 def _key(
-    period: int,
+    slot: int,
     within: range,
     merged: Collection[tuple[int, int]],
     lengths: Sequence[int],
 ) -> tuple[int, int]:
-    """Return the length and the number of the longest digest of a period inside a range."""
+    """Return the length and the number of the longest digest of a slot inside a range."""
     for length in lengths[:-1]:
-        first = period - period % length
+        first = slot - slot % length
         is_inside = first in within and first + length - 1 in within
-        if is_inside and (length, period // length) in merged:
-            return length, period // length
-    return 1, period
+        if is_inside and (length, slot // length) in merged:
+            return length, slot // length
+    return 1, slot

@@ -12,7 +12,7 @@ from typing_extensions import override
 
 from zerostate.stack.derived.consumer import Consumer, with_repair
 from zerostate.stack.derived.database import Database
-from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
+from zerostate.stack.derived.digest_table import SLOT_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedEntry, FeedState
 from zerostate.stack.derived.limits import SLICE_S
 from zerostate.stack.derived.readings import Readings
@@ -35,10 +35,10 @@ _Digest = TypeVar("_Digest")
 
 
 class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
-    """A consumer that stores a digest of each period.
+    """A consumer that stores a digest of each slot.
 
     An offer is extracted from each minute that `Readings` supplies. When the minute has
-    settled, the offer is analysed, and the result is stored in the digest of its period.
+    settled, the offer is analysed, and the result is stored in the digest of its slot.
     Methods raise like `Database`, and like the queries of the store.
     """
 
@@ -82,7 +82,7 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
     def _updated(
         self, digest: _Digest | None, minutes: Mapping[int, _Minute | None]
     ) -> _Digest:
-        """Replace minutes in the digest of a period, or remove those that are None."""
+        """Replace minutes in the digest of a slot, or remove those that are None."""
 
     def _is_worthwhile(self, _state: FeedState, /) -> bool:
         """Return whether digests are made at all."""
@@ -93,7 +93,7 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
         return ()
 
     def _compact(self, unsettled: Collection[int]) -> None:
-        """Merge the digests of all other periods. Blocks."""
+        """Merge the digests of all other slots. Blocks."""
         self._table.merge_settled(unsettled)
 
     @property
@@ -159,8 +159,8 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
                 await self._analyse_offers(batch, state)
             if due:
                 unsettled = (*self._pending, self._first_open_minute())
-                periods = {each // PERIOD_MINUTES for each in unsettled}
-                await asyncio.to_thread(self._compact, periods)
+                slots = {each // SLOT_MINUTES for each in unsettled}
+                await asyncio.to_thread(self._compact, slots)
 
     async def _analyse_offers(self, batch: Sequence[int], state: FeedState) -> None:
         # A minute without an offer was stored from a reading that was ahead of its round.
@@ -222,7 +222,7 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
             cursor, sequences, pending = 0, self._table.sequences(), {}
         removed = dict[int, None]()
         for minute, entry in state.changes_since(cursor).items():
-            known = sequences.get(minute // PERIOD_MINUTES, cursor)
+            known = sequences.get(minute // SLOT_MINUTES, cursor)
             if max(entry.expired, entry.deleted) > known:
                 removed[minute] = None
             if not entry.spans:
@@ -247,19 +247,19 @@ class MinuteDigests(Consumer, Generic[_Offer, _Minute, _Digest]):
         sequence: int,
     ) -> None:
         """Replace the results of minutes, after which only those in `pending` are outdated."""
-        by_period = defaultdict[int, dict[int, _Minute | None]](dict)
+        by_slot = defaultdict[int, dict[int, _Minute | None]](dict)
         for minute, result in results.items():
-            by_period[minute // PERIOD_MINUTES][minute] = result
+            by_slot[minute // SLOT_MINUTES][minute] = result
         counts = self._feed.state.counts
-        for period, new in by_period.items():
-            minutes = range(period * PERIOD_MINUTES, (period + 1) * PERIOD_MINUTES)
-            digest = self._updated(self._table.get(period), new)
+        for slot, new in by_slot.items():
+            minutes = range(slot * SLOT_MINUTES, (slot + 1) * SLOT_MINUTES)
+            digest = self._updated(self._table.get(slot), new)
             lacking = [each for each in self._lacking(digest) if each in counts]
             pending |= dict.fromkeys(lacking, 0)
             self._forget(lacking)
             has_spans = any(each in counts for each in minutes)
             reached = min(pending.get(each, sequence) for each in minutes)
-            self._table.store({period: digest if has_spans else None}, reached)
+            self._table.store({slot: digest if has_spans else None}, reached)
         self._pending = pending
 
 

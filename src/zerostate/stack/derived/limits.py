@@ -3,7 +3,7 @@
 import math
 from typing import Final, NamedTuple
 
-from zerostate.stack.store.capabilities.period_sample import STEP_S, STEP_SPANS
+from zerostate.stack.store.capabilities.window_sample import STEP_S, STEP_SPANS
 
 MAX_UNSAMPLED_SPANS: Final = STEP_SPANS * 60 // STEP_S
 """A minute with more spans is read as a sample."""

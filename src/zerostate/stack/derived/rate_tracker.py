@@ -12,7 +12,7 @@ from zerostate.stack.derived.inferred_rates import (
     services_of,
     traces_of,
 )
-from zerostate.stack.store.capabilities.period_sample import STEP_S
+from zerostate.stack.store.capabilities.window_sample import STEP_S
 from zerostate.trace_analysis.reading.columns.arrays import combine
 from zerostate.trace_analysis.reading.columns.spans import Array, Spans
 from zerostate.trace_analysis.sampling.history import RateHistory

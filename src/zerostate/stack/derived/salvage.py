@@ -33,7 +33,7 @@ _RESETS: Final = (
     ),
     "delete from error_periods where period not in (select period from errors)",
     "insert or ignore into error_periods select period, 1, 0, 0, 0 from errors",
-    # A period is then taken to have expired only if it has no spans left.
+    # A slot is then taken to have expired only if it has no spans left.
     "update error_periods set spans = 0.5 where spans > 0",
 )
 

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple, Self, TypeAlias, final
 import numpy as np
 
 from zerostate._base.caches import LruCache
-from zerostate.stack.derived.counting import Counts, count_period
+from zerostate.stack.derived.counting import Counts, count_window
 from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
@@ -60,7 +60,7 @@ _MAX_ATTEMPTS: Final = 200
 """The parts of a batch that are tried in the search for the traces that cannot be measured."""
 
 Observer: TypeAlias = Callable[[Spans, range], None]
-"""Receives the spans of a period before their inferred weights are looked up. Blocks."""
+"""Receives the spans of a window before their inferred weights are looked up. Blocks."""
 
 
 def batches(minutes: Iterable[int], counts: Mapping[int, int]) -> Iterator[list[int]]:
@@ -163,17 +163,17 @@ class SpanReader:
             return await self._read(batch, counts, observe)
         # Only the minutes whose spans cannot be converted are omitted.
         if len(batch) == 1:
-            period_s = range(batch[0] * 60, batch[0] * 60 + 60)
-            return Reading(Charges.join([]), Counts.missing(period_s))
+            window_s = range(batch[0] * 60, batch[0] * 60 + 60)
+            return Reading(Charges.join([]), Counts.missing(window_s))
         halves = batch[: len(batch) // 2], batch[len(batch) // 2 :]
         return Reading.join([await self.read(e, counts, observe) for e in halves])
 
     async def count(self, batch: Sequence[int], counts: Mapping[int, int]) -> Reading:
         """Like `read`, but the result may lack the charges, which cost more than the counters."""
-        period_s = range(batch[0] * 60, batch[-1] * 60 + 60)
+        window_s = range(batch[0] * 60, batch[-1] * 60 + 60)
         with self._problems.isolate(MEASUREMENT):
-            spans = await self._whole_requests(period_s.start, period_s.stop, counts)
-            counted = await count_period(self._samples, self._rates, spans, period_s)
+            spans = await self._whole_requests(window_s.start, window_s.stop, counts)
+            counted = await count_window(self._samples, self._rates, spans, window_s)
             return Reading(Charges.join([]), counted)
         # This finds the minutes at fault, and keeps the others.
         return await self.read(batch, counts)
@@ -182,12 +182,12 @@ class SpanReader:
         self, minute: int, starts_ns: range, state: FeedState
     ) -> Reading:
         """Count the spans that start in a part of a minute. The result has no charges."""
-        period_s = range(minute * 60, minute * 60 + 60)
-        counted = Counts.missing(period_s)
+        window_s = range(minute * 60, minute * 60 + 60)
+        counted = Counts.missing(window_s)
         with self._problems.isolate(MEASUREMENT):
             spans = await self._sample_of_minute(minute, state)
-            counted = await count_period(
-                self._samples, self._rates, spans, period_s, starts_ns
+            counted = await count_window(
+                self._samples, self._rates, spans, window_s, starts_ns
             )
         return Reading(Charges.join([]), counted)
 
@@ -218,12 +218,12 @@ class SpanReader:
         spans = await self._whole_requests(first_s, end_s, counts)
         for minute in batch:
             self._cache.discard(minute)
-        period_s = range(first_s, end_s)
+        window_s = range(first_s, end_s)
         if observe:
-            await asyncio.to_thread(observe, spans, period_s)
-        counted = Counts.missing(period_s)
+            await asyncio.to_thread(observe, spans, window_s)
+        counted = Counts.missing(window_s)
         with self._problems.isolate(MEASUREMENT):
-            counted = await count_period(self._samples, self._rates, spans, period_s)
+            counted = await count_window(self._samples, self._rates, spans, window_s)
 
         def measure() -> Reading:
             with CPU_LIMITER:
@@ -276,7 +276,7 @@ class SpanReader:
     async def _whole_requests(
         self, first_s: int, end_s: int, counts: Mapping[int, int]
     ) -> Spans:
-        """Return the spans of a period that ends with a minute, and the rest of its requests."""
+        """Return the spans of a window that ends with a minute, and the rest of its requests."""
         spans = await self._spans(first_s, end_s)
         starts_s, times_s = spans.rows["start_s"], spans.rows["time_s"]
         is_own = (starts_s >= first_s) & (starts_s < end_s) & (times_s <= MAX_REQUEST_S)
@@ -292,7 +292,7 @@ class SpanReader:
             max(0, first_s - MARGIN_S),
             -(-end_s // MARGIN_S) * MARGIN_S + 2 * MARGIN_S,
         )
-        return await self._samples.of_period(
+        return await self._samples.of_window(
             int(first_s) * NS_PER_S, int(end_s) * NS_PER_S - 1
         )
 

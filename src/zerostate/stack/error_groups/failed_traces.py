@@ -14,7 +14,7 @@ from zerostate.stack.error_groups.failures import (
 )
 from zerostate.stack.error_groups.signature import Failure, user_hash
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS
-from zerostate.stack.store.capabilities.period_sample import id_columns
+from zerostate.stack.store.capabilities.window_sample import id_columns
 from zerostate.trace_analysis.reading.columns.arrays import encode
 from zerostate.trace_analysis.reading.columns.spans import Array
 

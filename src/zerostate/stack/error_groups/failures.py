@@ -130,7 +130,7 @@ class Failures(NamedTuple):
 
     @classmethod
     def merged(cls, parts: Sequence[Self]) -> Self:
-        """Join parts for a long period, which is never cut or searched again."""
+        """Join parts for a merged digest, which is never cut or searched again."""
         whole = cls.join(parts).condensed(keeps_diagnoses=False)
         return cls.join([whole], keeps_messages=False)
 
@@ -182,7 +182,7 @@ class Failures(NamedTuple):
         return self.where((first_ns < end_ns) & (last_ns >= start_ns))
 
     def distinct(self) -> Self:
-        """Keep the most complete row of a trace that has failed in several periods."""
+        """Keep the most complete row of a trace that has failed in several slots."""
         rows = self.rows
         high, low = np.frombuffer(rows["trace_id"].tobytes(), np.int64).reshape(-1, 2).T
         variants = np.where(has_mark(rows, Mark.LOGGED), rows["shape"], -1)

@@ -1,4 +1,4 @@
-"""The stored failures of each period, and the history of error groups that follows from them."""
+"""The stored failures of each slot, and the history of error groups that follows from them."""
 
 import asyncio
 import math
@@ -16,17 +16,17 @@ from zerostate.errors import (
     StoreUnavailableError,
 )
 from zerostate.stack.derived.consumer import Consumer, with_repair
-from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
+from zerostate.stack.derived.digest_table import SLOT_MINUTES, DigestTable
 from zerostate.stack.derived.feed import RECENT_S, FeedEntry, FeedState
 from zerostate.stack.derived.limits import LIVE_S, SLICE_S
 from zerostate.stack.error_groups.failures import Failures, Mark, has_mark
 from zerostate.stack.error_groups.marked_minutes import MarkedMinutes
 from zerostate.stack.error_groups.search import MAX_CUT_NS, FailureSearch, Part
 from zerostate.stack.error_groups.table import (
-    PERIOD_NS,
+    SLOT_NS,
     ErrorTable,
     Occurrences,
-    Period,
+    Slot,
 )
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.selection.trace_sample import Window
@@ -38,13 +38,13 @@ from zerostate.trace_analysis.reading.columns.arrays import encode
 from zerostate.units import NS_PER_S
 
 _MAX_SEARCH_SPANS: Final = 250_000
-"""Adjacent periods are searched together up to this size, which takes about a second."""
+"""Adjacent slots are searched together up to this size, which takes about a second."""
 
-_MAX_SEARCH_PERIODS: Final = 36
+_MAX_SEARCH_SLOTS: Final = 36
 
 
 _PAST_EFFORT: Final = 10
-"""A current period is searched in many rounds, but a past one has only one search."""
+"""A current slot is searched in many rounds, but a past one has only one search."""
 
 _UPKEEP_INTERVAL_S: Final = 60
 
@@ -53,7 +53,7 @@ _REVISION: Final = 8
 
 
 class _Due(NamedTuple):
-    """Why a period needs a search.
+    """Why a slot needs a search.
 
     Attributes:
         minute: The first minute whose failed traces may have changed.
@@ -66,7 +66,7 @@ class _Due(NamedTuple):
 
 @final
 class ErrorHistory(Consumer):
-    """The consumer that searches the periods whose failures may have changed."""
+    """The consumer that searches the slots whose failures may have changed."""
 
     name = "error groups"
     # A read that times out still has to search its range.
@@ -106,9 +106,9 @@ class ErrorHistory(Consumer):
         return sum(
             1
             + sum(
-                self._feed.counts.get(n, 0) for n in _minutes(period) if n >= due.minute
+                self._feed.counts.get(n, 0) for n in _minutes(slot) if n >= due.minute
             )
-            for period, due in list(self._due.items())
+            for slot, due in list(self._due.items())
         )
 
     async def failures(self, window: Window, *, is_ready: bool) -> Failures:
@@ -116,10 +116,8 @@ class ErrorHistory(Consumer):
         start_ns, end_ns = window.requested_start_ns, window.end_ns
 
         def stored() -> Failures | None:
-            periods = range(start_ns // PERIOD_NS, (end_ns - 1) // PERIOD_NS + 1)
-            parts = [
-                e.between(start_ns, end_ns) for e in self._digests.covering(periods)
-            ]
+            slots = range(start_ns // SLOT_NS, (end_ns - 1) // SLOT_NS + 1)
+            parts = [e.between(start_ns, end_ns) for e in self._digests.covering(slots)]
             if not all(parts):
                 return None
             whole = Failures.join(list(filter(None, parts)))
@@ -155,38 +153,38 @@ class ErrorHistory(Consumer):
                 self._cursor = self._feed.sequence
 
     async def _refresh(self, slice_s: float | None) -> None:
-        """Search the periods that have changed, newest first.
+        """Search the slots that have changed, newest first.
 
         Args:
-            slice_s: The time limit for past periods, or None to search all of them.
+            slice_s: The time limit for past slots, or None to search all of them.
         """
         await asyncio.to_thread(self._follow, await self.data.feed.poll())
         now_s = self.data.now_s()
         if self._is_upkeep_due(now_s):
             await asyncio.to_thread(self._retry_gaps, now_s)
-        await self._search_live_periods(now_s)
-        await self._search_past_periods(now_s, slice_s)
+        await self._search_live_slots(now_s)
+        await self._search_past_slots(now_s, slice_s)
         if not self._due and self._is_upkeep_due(now_s):
             await asyncio.to_thread(self._tidy, now_s)
 
     def _is_upkeep_due(self, now_s: float) -> bool:
         return self._needs_upkeep or now_s - self._last_upkeep_s >= _UPKEEP_INTERVAL_S
 
-    async def _search_live_periods(self, now_s: float) -> None:
+    async def _search_live_slots(self, now_s: float) -> None:
         while self._due:
             batch = self._next_batch()
             if not _is_live(batch[0], now_s):
                 return
             with repeatable_reads():
-                await self._search_periods(batch, now_s)
+                await self._search_slots(batch, now_s)
 
-    async def _search_past_periods(self, now_s: float, slice_s: float | None) -> None:
+    async def _search_past_slots(self, now_s: float, slice_s: float | None) -> None:
         """Search at least one batch, if any is due, and more until `slice_s` has passed."""
         start_s = monotonic()
         while self._due:
             self._needs_upkeep = True
             with repeatable_reads():
-                await self._search_periods(self._next_batch(), now_s)
+                await self._search_slots(self._next_batch(), now_s)
             if slice_s is not None and monotonic() - start_s >= slice_s:
                 return
 
@@ -196,11 +194,11 @@ class ErrorHistory(Consumer):
             cursor, self._cursor, self._sequences = 0, 0, self._digests.sequences()
             due = {
                 number: _Due(0)
-                for number, each in self.table.periods().items()
+                for number, each in self.table.slots().items()
                 if (each.spans or each.logs) and number not in self._sequences
             }
         for minute, entry in feed.changes_since(cursor).items():
-            for number in _affected_periods(minute, feed):
+            for number in _affected_slots(minute, feed):
                 known = max(self._sequences.get(number, 0), cursor)
                 is_used = number in self._sequences or any(_totals(number, feed)[:2])
                 if is_used and entry.sequence > known:
@@ -216,8 +214,8 @@ class ErrorHistory(Consumer):
                 self._due[number] = _Due(0, is_near_deletion=True)
 
     def _retry_gaps(self, now_s: float) -> None:
-        if numbers := self.table.periods_with_gaps():
-            stored = self.table.periods()
+        if numbers := self.table.slots_with_gaps():
+            stored = self.table.slots()
             retried = (each for each in numbers if _may_retry(each, stored, now_s))
             self._due = dict.fromkeys(retried, _Due(0)) | self._due
 
@@ -234,9 +232,9 @@ class ErrorHistory(Consumer):
         self._needs_upkeep, self._last_upkeep_s = False, now_s
 
     def _next_batch(self) -> list[int]:
-        """Return the newest due periods that have no other telemetry between them."""
+        """Return the newest due slots that have no other telemetry between them."""
         batch, spans, newest = list[int](), 0, max(self._due)
-        for number in range(newest, newest - _MAX_SEARCH_PERIODS, -1):
+        for number in range(newest, newest - _MAX_SEARCH_SLOTS, -1):
             spans += _totals(number, self._feed).spans
             if batch and spans > MEMORY.scaled(_MAX_SEARCH_SPANS):
                 break
@@ -246,14 +244,14 @@ class ErrorHistory(Consumer):
                 break
         return batch[::-1]
 
-    async def _search_periods(self, numbers: Sequence[int], now_s: float) -> None:
+    async def _search_slots(self, numbers: Sequence[int], now_s: float) -> None:
         parts = await asyncio.to_thread(lambda: [self._part(n, now_s) for n in numbers])
         window = await Window.load(self._reader, (parts[0].start_ns, parts[-1].end_ns))
         confirm = partial(self.marked.confirm, self._feed)
         if not (results := await self._search.search_parts(window, parts, confirm)):
             middle = len(numbers) // 2
             for half in (numbers[middle:], numbers[:middle]):
-                await self._search_periods(half, now_s)
+                await self._search_slots(half, now_s)
             return
         found, gaps = dict(zip(numbers, results, strict=True)), []
         for number, failures in found.items():
@@ -273,12 +271,12 @@ class ErrorHistory(Consumer):
             earlier = earlier.where(~has_mark(earlier.rows, Mark.LOGGED))
         is_growing = earlier.data or self.data.is_busy()
         effort = 1 if is_growing and _is_live(number, now_s) else _PAST_EFFORT
-        start_ns, since_ns = number * PERIOD_NS, max(0, due.minute) * MINUTE_NS
+        start_ns, since_ns = number * SLOT_NS, max(0, due.minute) * MINUTE_NS
         marked_ns = self.marked.until_ns(_minutes(number), self._feed)
         logged = max(_last(each, self._feed).logged for each in (number, number + 1))
         return Part(
             start_ns,
-            start_ns + PERIOD_NS,
+            start_ns + SLOT_NS,
             earlier,
             since_ns,
             effort,
@@ -292,11 +290,11 @@ class ErrorHistory(Consumer):
         gaps: Sequence[tuple[int, Occurrences]],
         now_s: float,
     ) -> None:
-        stored, feed = self.table.periods(min(found), max(found)), self._feed
-        periods = {n: self._period(n, stored.get(n, Period()), now_s) for n in found}
+        stored, feed = self.table.slots(min(found), max(found)), self._feed
+        slots = {n: self._slot(n, stored.get(n, Slot()), now_s) for n in found}
         digests = {
             number: found[number].condensed() if each.spans or each.logs else None
-            for number, each in periods.items()
+            for number, each in slots.items()
         }
         occurrences = [(n, e) for n, own in found.items() for e in _occurrences(own)]
         causes = (each for own in found.values() for each in own.causes)
@@ -308,7 +306,7 @@ class ErrorHistory(Consumer):
                 self.table.add_successors(renamed)
                 for number in found:
                     self._forget_deleted(number)
-                self.table.store(periods, [*occurrences, *gaps])
+                self.table.store(slots, [*occurrences, *gaps])
                 self._digests.store(digests, feed.sequence)
         for number, digest in digests.items():
             last, known = _last(number, feed), self._sequences.get(number, 0)
@@ -318,7 +316,7 @@ class ErrorHistory(Consumer):
             if digest is None:
                 del self._sequences[number]
 
-    def _period(self, number: int, old: Period, now_s: float) -> Period:
+    def _slot(self, number: int, old: Slot, now_s: float) -> Slot:
         new, last = _totals(number, self._feed), _last(number, self._feed)
         known = self._sequences.get(number, 0)
         # The feed knows nothing of the time before an upgrade or a recovery.
@@ -327,7 +325,7 @@ class ErrorHistory(Consumer):
         return new._replace(is_expired=is_expired, searched_s=now_s)
 
     def _forget_deleted(self, number: int) -> None:
-        """Remove the occurrences that a deletion may have removed from a period.
+        """Remove the occurrences that a deletion may have removed from a slot.
 
         The search finds those again that remain. The groups that the last digest lacks had
         expired before the deletion, so they are kept.
@@ -339,59 +337,59 @@ class ErrorHistory(Consumer):
             )
 
 
-def _minutes(period: int) -> range:
-    return range(period * PERIOD_MINUTES, (period + 1) * PERIOD_MINUTES)
+def _minutes(slot: int) -> range:
+    return range(slot * SLOT_MINUTES, (slot + 1) * SLOT_MINUTES)
 
 
-def _entries(period: int, feed: FeedState) -> list[FeedEntry]:
-    return [feed.entries[each] for each in _minutes(period) if each in feed.entries]
+def _entries(slot: int, feed: FeedState) -> list[FeedEntry]:
+    return [feed.entries[each] for each in _minutes(slot) if each in feed.entries]
 
 
-def _totals(period: int, feed: FeedState) -> Period:
-    entries = _entries(period, feed)
-    return Period(sum(e.spans for e in entries), sum(e.exceptions for e in entries))
+def _totals(slot: int, feed: FeedState) -> Slot:
+    entries = _entries(slot, feed)
+    return Slot(sum(e.spans for e in entries), sum(e.exceptions for e in entries))
 
 
-def _last(period: int, feed: FeedState) -> FeedEntry:
-    """Return the highest sequence numbers among the minutes of a period."""
+def _last(slot: int, feed: FeedState) -> FeedEntry:
+    """Return the highest sequence numbers among the minutes of a slot."""
     return FeedEntry._make(
-        map(max, zip(FeedEntry(), *_entries(period, feed), strict=True))
+        map(max, zip(FeedEntry(), *_entries(slot, feed), strict=True))
     )
 
 
-def _affected_periods(minute: int, feed: FeedState) -> range:
-    """Return the periods whose failures may depend on the telemetry of a minute.
+def _affected_slots(minute: int, feed: FeedState) -> range:
+    """Return the slots whose failures may depend on the telemetry of a minute.
 
     A failed span has parents before it, and a logged exception on either side.
     """
     entry, reach = feed.entries[minute], MAX_CUT_NS // MINUTE_NS
-    previous = (minute - reach) // PERIOD_MINUTES
+    previous = (minute - reach) // SLOT_MINUTES
     has_logs = entry.exceptions or entry.deleted or _totals(previous, feed).logs
-    first = previous if has_logs else (minute - 1) // PERIOD_MINUTES
-    return range(first, (minute + reach) // PERIOD_MINUTES + 1)
+    first = previous if has_logs else (minute - 1) // SLOT_MINUTES
+    return range(first, (minute + reach) // SLOT_MINUTES + 1)
 
 
-def _is_live(period: int, now_s: float) -> bool:
-    return (period + 1) * PERIOD_NS >= (now_s - LIVE_S) * NS_PER_S
+def _is_live(slot: int, now_s: float) -> bool:
+    return (slot + 1) * SLOT_NS >= (now_s - LIVE_S) * NS_PER_S
 
 
-def _may_retry(number: int, stored: Mapping[int, Period], now_s: float) -> bool:
-    """Whether to search a period with a gap again, which may be due to a timeout.
+def _may_retry(number: int, stored: Mapping[int, Slot], now_s: float) -> bool:
+    """Whether to search a slot with a gap again, which may be due to a timeout.
 
     The delay doubles with each search, because a gap may also be permanent.
     """
-    period = stored.get(number)
-    if period is None or period.is_expired:
+    slot = stored.get(number)
+    if slot is None or slot.is_expired:
         return False
-    age_s = period.searched_s - (number + 1) * PERIOD_NS / NS_PER_S
-    return now_s - period.searched_s >= max(RECENT_S, age_s)
+    age_s = slot.searched_s - (number + 1) * SLOT_NS / NS_PER_S
+    return now_s - slot.searched_s >= max(RECENT_S, age_s)
 
 
 async def _gaps(reader: Reader, number: int) -> list[tuple[int, Occurrences]]:
-    """Return a gap for each service that has failed spans in a period."""
-    start_ns = number * PERIOD_NS
+    """Return a gap for each service that has failed spans in a slot."""
+    start_ns = number * SLOT_NS
     # The rollups of a window include the minute in which it ends.
-    window = await Window.load(reader, (start_ns, start_ns + PERIOD_NS - 1))
+    window = await Window.load(reader, (start_ns, start_ns + SLOT_NS - 1))
     failing = (row for row in window.rows if row.status == StatusCode.ERROR)
     gaps = {Occurrences.gap(number, row.service, row.environment) for row in failing}
     return [(number, each) for each in gaps]

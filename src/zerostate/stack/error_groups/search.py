@@ -247,7 +247,7 @@ class FailureSearch:
         """Repeated searches share the service at each address, whose lookup is slow."""
         key = self._analysis.generation, window.end_ns
         if key not in self._diagnosers:
-            # The searches of an older period must not displace that of the current one.
+            # The searches of an older slot must not displace that of the current one.
             newest = sorted(e for e in self._diagnosers if e[0] == key[0])[-1:]
             self._diagnosers = {each: self._diagnosers[each] for each in newest}
             self._diagnosers[key] = ErrorDiagnoser(self._logs, self._reader)

@@ -1,4 +1,7 @@
-"""The stored occurrences of error groups, by period, environment and version."""
+"""The stored occurrences of error groups, by slot, environment and version.
+
+In the stored names `period` and `error_periods`, a period is a slot.
+"""
 
 import json
 from collections import defaultdict
@@ -6,10 +9,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple, Self, final
 
 from zerostate.stack.derived.database import Database
-from zerostate.stack.derived.digest_table import PERIOD_MINUTES
+from zerostate.stack.derived.digest_table import SLOT_MINUTES
 from zerostate.units import NS_PER_S
 
-PERIOD_NS: Final = PERIOD_MINUTES * 60 * NS_PER_S
+SLOT_NS: Final = SLOT_MINUTES * 60 * NS_PER_S
 """The unit in which telemetry is searched again when it changes."""
 
 _COLUMNS: Final = "id, environment, service, version, first_ns, last_ns"
@@ -24,7 +27,7 @@ _GAP_PREFIX: Final = "gap:"
 
 _IS_GAP: Final = f"id glob '{_GAP_PREFIX}*'"
 
-_GAP_REACH_PERIODS: Final = 144
+_GAP_REACH_SLOTS: Final = 144
 """An error that first occurs more than a day after a gap is taken to be new."""
 
 
@@ -39,14 +42,14 @@ class Occurrences(NamedTuple):
     last_ns: int
 
     @classmethod
-    def gap(cls, period: int, service: str = "", environment: str = "") -> Self:
-        """Return the record that some errors of a period are unknown. Empty names match all."""
-        start_ns = period * PERIOD_NS
+    def gap(cls, slot: int, service: str = "", environment: str = "") -> Self:
+        """Return the record that some errors of a slot are unknown. Empty names match all."""
+        start_ns = slot * SLOT_NS
         return cls(_GAP_PREFIX + service, environment, service, "", start_ns, start_ns)
 
 
-class Period(NamedTuple):
-    """The telemetry that a period had when it was last examined.
+class Slot(NamedTuple):
+    """The telemetry that a slot had when it was last examined.
 
     Attributes:
         logs: The log records with an exception.
@@ -66,18 +69,18 @@ class ErrorTable:
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def periods(self, first: int = 0, last: int = 2**62) -> dict[int, Period]:
+    def slots(self, first: int = 0, last: int = 2**62) -> dict[int, Slot]:
         statement = "select * from error_periods where period between ? and ?"
         rows = self._database.rows(statement, first, last)
-        return {number: Period(*fields) for number, *fields in rows}
+        return {number: Slot(*fields) for number, *fields in rows}
 
     def store(
         self,
-        periods: Mapping[int, Period],
+        slots: Mapping[int, Slot],
         found: Iterable[tuple[int, Occurrences]] = (),
     ) -> None:
-        """Replace the occurrences of periods. Those of expired periods are only extended."""
-        live = [number for number, each in periods.items() if not each.is_expired]
+        """Replace the occurrences of slots. Those of expired slots are only extended."""
+        live = [number for number, each in slots.items() if not each.is_expired]
         with self._database.transaction():
             self._database.write("delete from errors where period = ?", zip(live))
             self._database.write(
@@ -87,17 +90,17 @@ class ErrorTable:
             )
             self._database.write(
                 "replace into error_periods values (?, ?, ?, ?, ?)",
-                [(number, *each) for number, each in periods.items()],
+                [(number, *each) for number, each in slots.items()],
             )
 
-    def forget(self, period: int, found: Iterable[Occurrences] | None) -> None:
-        """Remove some occurrences of a period, or with None all."""
+    def forget(self, slot: int, found: Iterable[Occurrences] | None) -> None:
+        """Remove some occurrences of a slot, or with None all."""
         if found is None:
-            self._database.rows("delete from errors where period = ?", period)
+            self._database.rows("delete from errors where period = ?", slot)
             return
         same = "(period, id, environment, version) = (?, ?, ?, ?)"
         for each in found:
-            key = period, each.group_id, each.environment, each.version
+            key = slot, each.group_id, each.environment, each.version
             # A row that starts earlier also stands for an occurrence that had expired.
             self._database.rows(
                 f"delete from errors where {same} and first_ns >= ?",  # noqa: S608  # a constant
@@ -185,7 +188,7 @@ class ErrorTable:
             self._database.write(statement, pairs)
 
     def totals(self, group_ids: Collection[str]) -> dict[str, list[Occurrences]]:
-        """Return the occurrences of each group over all periods."""
+        """Return the occurrences of each group over all slots."""
         rows = self._database.rows(
             "select id, environment, service, version, min(first_ns), max(last_ns)"
             " from errors where id in (select value from json_each(?))"
@@ -202,21 +205,21 @@ class ErrorTable:
             " where exists (select 1 from errors where id in (?2, ?2 || own.service)"
             " and period between own.period - ?3 and own.period"
             " and environment in ('', own.environment))",
-            *(json.dumps(list(group_ids)), _GAP_PREFIX, _GAP_REACH_PERIODS),
+            *(json.dumps(list(group_ids)), _GAP_PREFIX, _GAP_REACH_SLOTS),
         )
         return {key for (key,) in rows}
 
-    def periods_with_gaps(self) -> set[int]:
+    def slots_with_gaps(self) -> set[int]:
         query = f"select distinct period from errors where {_IS_GAP}"  # noqa: S608  # constants
         return {number for (number,) in self._database.rows(query)}
 
     def after(self, times_ns: Mapping[str, int]) -> dict[str, list[Occurrences]]:
-        """Return the periods' occurrences of each group that last beyond a time."""
+        """Return the slots' occurrences of each group that last beyond a time."""
         rows = self._database.rows(
             f"select errors.{_COLUMNS} from json_each(?) as wanted cross join errors"  # noqa: S608  # constants
             " on errors.id = wanted.key and period >= wanted.value / ? - 1"
             f" where last_ns > wanted.value and period not in {_EXPIRED}",
-            *(json.dumps(times_ns), PERIOD_NS),
+            *(json.dumps(times_ns), SLOT_NS),
         )
         return _by_group(rows)
 
@@ -230,7 +233,7 @@ class ErrorTable:
             f" and not {_IS_GAP}"
             " and not exists (select 1 from errors where id = own.id and period < ?1"
             " and environment = own.environment) group by 1, 2 having min(first_ns) >= ?2",
-            *(time_ns // PERIOD_NS, time_ns),
+            *(time_ns // SLOT_NS, time_ns),
         )
         return {
             (key, environment): at_ns
@@ -255,7 +258,7 @@ class ErrorTable:
         """Drop old occurrences whose telemetry is gone, except the first of a current group."""
         gone = "select period from error_periods where period < ? and spans + logs = 0"
         same = "id = errors.id and environment = errors.environment"
-        oldest = oldest_ns // PERIOD_NS
+        oldest = oldest_ns // SLOT_NS
         with self._database.transaction():
             self._database.rows(
                 f"delete from errors where period in ({gone}) and ("  # noqa: S608  # constants

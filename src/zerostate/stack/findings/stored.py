@@ -8,7 +8,7 @@ import numpy as np
 from typing_extensions import override
 
 from zerostate.stack.derived.database import Database
-from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
+from zerostate.stack.derived.digest_table import SLOT_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.derived.follower import MinuteDigests, is_large
 from zerostate.stack.derived.late_data import has_late_data
@@ -55,10 +55,10 @@ class StoredFindings(MinuteDigests[Array, Tally, _Digest]):
             or spans(pending) > total * _MAX_PENDING_RATIO
         ):
             return None
-        periods = range(minutes[0] // PERIOD_MINUTES, minutes[-1] // PERIOD_MINUTES + 1)
+        slots = range(minutes[0] // SLOT_MINUTES, minutes[-1] // SLOT_MINUTES + 1)
 
         def add_up() -> Tally:
-            digests = self._table.covering(periods)
+            digests = self._table.covering(slots)
             return Tally.sum(e[n] for e in digests for n in e if n in minutes)
 
         last = max(n for n in state.counts.keys() - pending if n in minutes)

@@ -73,7 +73,7 @@ class AffectedUsersReader:
         requests = _requests_of(incident)
         if not (requests.affected and (keys := await self._stored_keys())):
             return None
-        period_s = (
+        range_s = (
             max(0, floor(incident.start_s - ID_MARGIN_S)),
             ceil(end_s + ID_MARGIN_S),
         )
@@ -82,7 +82,7 @@ class AffectedUsersReader:
             condition = (
                 f"{has_any(*keys)} && {in_traces(traces[at : at + _BATCH_TRACES])}"
             )
-            found, has_all = await self._spans(condition, period_s)
+            found, has_all = await self._spans(condition, range_s)
             spans += found
             is_complete &= has_all
         total, _ = incident.requests
@@ -93,8 +93,8 @@ class AffectedUsersReader:
             return None
         affected = schemas.Affected(
             summary=_summary({"user": users, "tenant": tenants}),
-            startUnixSeconds=period_s[0],
-            endUnixSeconds=period_s[1],
+            startUnixSeconds=range_s[0],
+            endUnixSeconds=range_s[1],
         )
         if users:
             affected["users"] = users
@@ -112,7 +112,7 @@ class AffectedUsersReader:
         return self._keys
 
     async def _spans(
-        self, condition: str, period_s: tuple[int, int]
+        self, condition: str, range_s: tuple[int, int]
     ) -> tuple[list[Identified], bool]:
         """Return the ids on the matching spans, and whether all of them were read."""
         if (timeout_s := self._deadline_s - monotonic()) <= 0:
@@ -120,8 +120,8 @@ class AffectedUsersReader:
             return [], False
         query = TraceQuery(
             traceql=Filter(condition_of(condition)),
-            start_min_ns=period_s[0] * NS_PER_S,
-            start_max_ns=period_s[1] * NS_PER_S,
+            start_min_ns=range_s[0] * NS_PER_S,
+            start_max_ns=range_s[1] * NS_PER_S,
             limit=_BATCH_SPANS,
             timeout_s=timeout_s,
         )

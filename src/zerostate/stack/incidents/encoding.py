@@ -90,9 +90,9 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
     if incident.hold:
         hold = stalls.prolonged(incident.hold, incident, now_s)
         is_active = status is Status.ONGOING
-        period_s = incident.start_s, None if is_active else incident.end_s
+        range_s = incident.start_s, None if is_active else incident.end_s
         track = main.track._replace(series=chart.series, effect=main.effect)
-        body["hold"] = hold_json(hold, track, period_s, is_active, incident.id)
+        body["hold"] = hold_json(hold, track, range_s, is_active, incident.id)
     return body
 
 
@@ -143,7 +143,7 @@ def _operation(impact: OperationImpact) -> schemas.AffectedOperation:
 def hold_json(
     hold: Hold,
     track: Track,
-    period_s: tuple[float, float | None],
+    range_s: tuple[float, float | None],
     is_active: bool,  # noqa: FBT001  # a field of the response
     incident_id: str | None = None,
 ) -> schemas.Hold:
@@ -156,8 +156,8 @@ def hold_json(
         "service": series.service or series.server,
         "operation": series.operation,
         "symptom": track.symptom or track.effect.value,
-        "startTimeUnixNano": nanos(period_s[0]),
-        "endTimeUnixNano": None if period_s[1] is None else nanos(period_s[1]),
+        "startTimeUnixNano": nanos(range_s[0]),
+        "endTimeUnixNano": None if range_s[1] is None else nanos(range_s[1]),
         "untilUnixNano": nanos(hold.until_s),
         "active": is_active,
         "incident": incident_id,

@@ -28,7 +28,7 @@ from zerostate.trace_analysis.incidents.episodes.without_spans import (
 )
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, symptoms
 from zerostate.trace_analysis.incidents.measure.charges import Charges
-from zerostate.trace_analysis.incidents.measure.saturation import Meters, Periods
+from zerostate.trace_analysis.incidents.measure.saturation import ComparedRanges, Meters
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.reasons.case import Case
@@ -234,7 +234,9 @@ def _explain(
             (
                 e,
                 case
-                and replace(case, periods=Periods(case.periods.during_s, healthy_s)),
+                and replace(
+                    case, ranges=ComparedRanges(case.ranges.during_s, healthy_s)
+                ),
             )
             for e, case in pairs
         ]

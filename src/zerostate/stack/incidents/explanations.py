@@ -33,7 +33,7 @@ from zerostate.trace_analysis.incidents.impact.windows import clusters, window_s
 from zerostate.trace_analysis.incidents.lifecycle.harmless import harmless_changes
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.lifecycle.present import (
-    latest_period,
+    latest_window,
     up_to_date,
     without_later_faults,
 )
@@ -283,11 +283,11 @@ class StoredExplanations:
         The results are also added to `explained`.
         """
         key, found = self._storage_key(cluster[0]), list[list[Episode]]()
-        first_s, _ = period_s = window_s(cluster, self._summariser.counts)
+        first_s, _ = range_s = window_s(cluster, self._summariser.counts)
         healthy_s = first_s, int(cluster[0].start_s // 60) * 60
         for own, query in (
-            (key, EpisodeQuery(cluster, period_s)),
-            (key + _LATEST, EpisodeQuery(*latest_period(cluster), healthy_s)),
+            (key, EpisodeQuery(cluster, range_s)),
+            (key + _LATEST, EpisodeQuery(*latest_window(cluster), healthy_s)),
         ):
             new = await self._explain(own, query, now_s) if query.changes else None
             explained |= {own: new} if new else {}

@@ -14,7 +14,7 @@ from zerostate.errors import ZeroStateError
 from zerostate.stack.derived.consumer import Consumer
 from zerostate.stack.derived.counters import MinuteCounters, Recent
 from zerostate.stack.derived.database import Database
-from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
+from zerostate.stack.derived.digest_table import SLOT_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.derived.readings import Readings
 from zerostate.stack.derived.request_counts import Key, Packed, RequestCounts, View
@@ -142,12 +142,12 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         if not minutes:
             return
         yield from (each for n, each in recent.counters.items() if n in minutes)
-        replaced = {each // PERIOD_MINUTES for each in recent.replaced}
+        replaced = {each // SLOT_MINUTES for each in recent.replaced}
         starts = range(query.first_minute, minutes.stop, _step_minutes(query))
         times_s = range(minutes.start * 60, minutes.stop * 60)
         unused = [each for each in recent.replaced if each in minutes]
         for digest in self._table.covering(
-            range(minutes[0] // PERIOD_MINUTES, minutes[-1] // PERIOD_MINUTES + 1),
+            range(minutes[0] // SLOT_MINUTES, minutes[-1] // SLOT_MINUTES + 1),
             alone=replaced,
             step_starts=starts,
         ):
@@ -252,6 +252,6 @@ def _merge(digests: Sequence[Packed]) -> Packed:
     first_s = min(counts.cells["at_s"].tolist(), default=0)
     return (
         counts.with_bounded_names()
-        .in_steps(first_s, _LENGTHS[0] * PERIOD_MINUTES * 60)
+        .in_steps(first_s, _LENGTHS[0] * SLOT_MINUTES * 60)
         .pack()
     )

@@ -10,7 +10,7 @@ from typing_extensions import override
 
 from zerostate.stack.derived.counters import MinuteCounters
 from zerostate.stack.derived.database import Database
-from zerostate.stack.derived.digest_table import PERIOD_MINUTES, DigestTable
+from zerostate.stack.derived.digest_table import SLOT_MINUTES, DigestTable
 from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.derived.limits import FINE_S
 from zerostate.stack.derived.span_reader import Reading, batches
@@ -24,8 +24,8 @@ _REVISION: Final = 5
 
 
 _MAX_SUMMED_SPANS: Final = 30_000
-"""The minutes of an old period are added up if it is so small that a part can be read again.
-The counters of a larger period take little space compared with its spans."""
+"""The minutes of an old slot are added up if it is so small that a part can be read again.
+The counters of a larger slot take little space compared with its spans."""
 
 _MIN_SUMMED_ROWS: Final = 300
 """Adding up fewer rows would save too little space."""
@@ -35,7 +35,7 @@ class _Digest(NamedTuple):
     """Counters, which have separate rows for each minute unless they are summed or merged.
 
     Attributes:
-        summed: The minutes of a period that have been added up.
+        summed: The minutes of a slot that have been added up.
         lacking: Those that were dropped with their sum, and have not been counted again.
     """
 
@@ -82,15 +82,15 @@ class StoredStatements(MinuteCounters[StatementCounts, _Digest]):
     ) -> tuple[list[StatementCounts], set[int]]:
         """Return the counters of minutes, and the minutes that their digests cannot supply."""
         digests = self._table.covering(
-            range(min(minutes) // PERIOD_MINUTES, max(minutes) // PERIOD_MINUTES + 1),
-            alone={each // PERIOD_MINUTES for each in replaced},
-            max_length=step_minutes // PERIOD_MINUTES,
+            range(min(minutes) // SLOT_MINUTES, max(minutes) // SLOT_MINUTES + 1),
+            alone={each // SLOT_MINUTES for each in replaced},
+            max_length=step_minutes // SLOT_MINUTES,
         )
         wanted, stored, inseparable = minutes - replaced, [], set[int]()
         times_s = {each * 60 for each in wanted}
         for packed, summed, lacking in digests:
             inseparable |= lacking
-            if summed and (step_minutes % PERIOD_MINUTES or not summed <= wanted):
+            if summed and (step_minutes % SLOT_MINUTES or not summed <= wanted):
                 inseparable |= summed
             else:
                 stored.append(StatementCounts.unpack(packed).during(times_s))
@@ -114,7 +114,7 @@ class StoredStatements(MinuteCounters[StatementCounts, _Digest]):
     def _updated(
         self, digest: _Digest | None, minutes: Mapping[int, StatementCounts | None]
     ) -> _Digest:
-        self._compacted.discard(min(minutes) // PERIOD_MINUTES)
+        self._compacted.discard(min(minutes) // SLOT_MINUTES)
         packed, summed, lacking = digest or _Digest(StatementCounts().pack())
         old = StatementCounts.unpack(packed)
         kept = old.during(_times_s(old) - {each * 60 for each in (*minutes, *summed)})
@@ -127,7 +127,7 @@ class StoredStatements(MinuteCounters[StatementCounts, _Digest]):
 
     @cached_property
     def _compacted(self) -> set[int]:
-        """The old periods that `_compact` has examined since their last change."""
+        """The old slots that `_compact` has examined since their last change."""
         return set()
 
     @override
@@ -135,20 +135,20 @@ class StoredStatements(MinuteCounters[StatementCounts, _Digest]):
         super()._compact(unsettled)
         spans = Counter[int]()
         for minute, count in self._feed.state.counts.items():
-            spans[minute // PERIOD_MINUTES] += count
-        end = (self._first_open_minute() - FINE_S // 60) // PERIOD_MINUTES
-        for period in spans.keys() - self._compacted - set(unsettled):
-            if period < end and spans[period] <= _MAX_SUMMED_SPANS:
-                self._sum_period(period)
-                self._compacted.add(period)
+            spans[minute // SLOT_MINUTES] += count
+        end = (self._first_open_minute() - FINE_S // 60) // SLOT_MINUTES
+        for slot in spans.keys() - self._compacted - set(unsettled):
+            if slot < end and spans[slot] <= _MAX_SUMMED_SPANS:
+                self._sum_slot(slot)
+                self._compacted.add(slot)
 
-    def _sum_period(self, period: int) -> None:
-        if (digest := self._table.get(period)) is None or digest.summed:
+    def _sum_slot(self, slot: int) -> None:
+        if (digest := self._table.get(slot)) is None or digest.summed:
             return
         counts = StatementCounts.unpack(digest.packed)
         if len(counts.rows) >= _MIN_SUMMED_ROWS:
             minutes = frozenset(each // 60 for each in _times_s(counts))
-            self._table.rewrite(period, _merge([digest])._replace(summed=minutes))
+            self._table.rewrite(slot, _merge([digest])._replace(summed=minutes))
 
 
 def _times_s(counts: StatementCounts) -> set[int]:

@@ -33,7 +33,7 @@ from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.reasons.case import Case
 from zerostate.trace_analysis.incidents.search.cover import search
-from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause, periods_of
+from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause, ranges_of
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     LONG_WAIT_S,
@@ -291,7 +291,7 @@ def _of_symptom(  # noqa: PLR0917  # private
             timeline=now,
             suspect=blamed,
             symptoms=[symptom],
-            periods=periods_of([symptom]),
+            ranges=ranges_of([symptom]),
             meters=Meters(),
         ),
     )

@@ -29,13 +29,13 @@ def test_busy_stack_estimates_requests_without_reading_spans(
         async with watched(Recording().serve("api GET /", range(9)).batch()) as stack:
             stack.analyses.data.is_scheduled, stack.clock.now_s = True, 110
             samples, requests = stack.store.reader.samples, stack.analyses.requests
-            samples.of_period = AsyncMock(wraps=samples.of_period)
+            samples.of_window = AsyncMock(wraps=samples.of_window)
 
             figures = await requests.figures(query, View.ENDPOINT, waits=waits)
 
             [row] = figures.measure(figures.services).rows
             assert row.durations.weight == 9
-            assert samples.of_period.called == figures.is_complete == reads
+            assert samples.of_window.called == figures.is_complete == reads
 
     asyncio.run(run())
 

@@ -52,7 +52,7 @@ def test_lack_of_memory_evicts_only_released_windows(
     async def run():
         async with async_temporary_store(SPANS) as store:
             samples = store.reader.samples
-            samples.of_period = AsyncMock(wraps=samples.of_period)
+            samples.of_window = AsyncMock(wraps=samples.of_window)
             reader = SpanReader(samples, Problems(), extends=is_open)
             await reader.window(T0_S, T0_S + 60, COUNTS, T0_S)
             if is_released:
@@ -61,6 +61,6 @@ def test_lack_of_memory_evicts_only_released_windows(
             caches.shrink_caches(10**9, 0)
 
             await reader.window(T0_S, T0_S + 60, COUNTS, T0_S)
-            assert samples.of_period.call_count == reads
+            assert samples.of_window.call_count == reads
 
     asyncio.run(run())

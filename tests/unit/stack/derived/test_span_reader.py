@@ -22,7 +22,7 @@ def test_window_does_not_read_a_summarised_minute_again(tmp_path):
     async def run():
         async with aclosing(DurableStore.open(tmp_path, StoreBounds())) as store:
             samples = store.reader.samples
-            samples.of_period = AsyncMock(wraps=samples.of_period)
+            samples.of_window = AsyncMock(wraps=samples.of_window)
             reader = SpanReader(samples, Problems(), extends=True)
             for count in (1, 2):
                 request = span(count, 1, start_ms=count * 25_000, kind=SpanKind.SERVER)
@@ -33,7 +33,7 @@ def test_window_does_not_read_a_summarised_minute_again(tmp_path):
                 [charges] = await reader.window(T0_S, T0_S + 60, {MINUTE: count}, T0_S)
 
                 assert len(set(charges.rows["trace_low"])) == count
-                assert samples.of_period.call_count == count
+                assert samples.of_window.call_count == count
 
     asyncio.run(run())
 
@@ -49,7 +49,7 @@ def test_shapes_are_cached_only_if_they_fit(tmp_path, monkeypatch, count, is_cac
     async def run():
         async with aclosing(DurableStore.open(tmp_path, StoreBounds())) as store:
             await store.write(batch(of_service("shop", *spans)))
-            return await store.reader.samples.of_period(T0_NS, T0_NS + NS_PER_S)
+            return await store.reader.samples.of_window(T0_NS, T0_NS + NS_PER_S)
 
     sample = asyncio.run(run())
 

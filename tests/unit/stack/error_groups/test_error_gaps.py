@@ -15,18 +15,18 @@ from zerostate.stack.error_groups import history as error_history
 from zerostate.stack.error_groups import logged_errors
 from zerostate.stack.error_groups import search as error_search
 from zerostate.stack.error_groups.table import (
-    PERIOD_NS,
+    SLOT_NS,
     ErrorTable,
     Occurrences,
-    Period,
+    Slot,
 )
 from zerostate.stack.selection import fitting
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store.queries import outlines
 
 
-def _failed(number, name, period, span_number=1):
-    each, shift_ns = span(number, span_number, name, error=True), period * PERIOD_NS
+def _failed(number, name, slot, span_number=1):
+    each, shift_ns = span(number, span_number, name, error=True), slot * SLOT_NS
     return replace(
         each, start_ns=each.start_ns + shift_ns, end_ns=each.end_ns + shift_ns
     )
@@ -44,7 +44,7 @@ def _run(scenario, *resources):
 
 async def _incomplete(stack, errors):
     """Return the operations of the groups whose history is incomplete."""
-    times_ns = T0_NS - PERIOD_NS, T0_NS + 200 * PERIOD_NS
+    times_ns = T0_NS - SLOT_NS, T0_NS + 200 * SLOT_NS
     grouping = await errors.groups(await Window.load(stack.store.reader, times_ns))
     groups = grouping.body["groups"]
     for each in groups:
@@ -120,14 +120,14 @@ def test_deletion_keeps_expired_gaps_unless_only_they_have_a_name(service, is_ke
     database = Database(None)
     table = ErrorTable(database)
     table.store(
-        {1: Period(is_expired=True), 9: Period(spans=5)},
+        {1: Slot(is_expired=True), 9: Slot(spans=5)},
         [
             (1, Occurrences.gap(1, service)),
-            (9, Occurrences("group", "", "api", "2", 9 * PERIOD_NS, 9 * PERIOD_NS)),
+            (9, Occurrences("group", "", "api", "2", 9 * SLOT_NS, 9 * SLOT_NS)),
         ],
     )
 
     table.erase_unsearchable()
 
-    assert table.periods_with_gaps() == ({1} if is_kept else set())
+    assert table.slots_with_gaps() == ({1} if is_kept else set())
     database.close()

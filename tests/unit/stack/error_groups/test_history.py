@@ -138,13 +138,13 @@ def test_backlog_is_searched_in_batches(with_stack, monkeypatch):
 
 
 def test_backlog_shrinks_while_new_spans_take_an_entire_slice(with_stack, monkeypatch):
-    search, searches = error_history.ErrorHistory._search_periods, []
+    search, searches = error_history.ErrorHistory._search_slots, []
 
     async def slow(*arguments):
         searches.append(error_history.SLICE_S)
         await search(*arguments)
 
-    monkeypatch.setattr(error_history.ErrorHistory, "_search_periods", slow)
+    monkeypatch.setattr(error_history.ErrorHistory, "_search_slots", slow)
     monkeypatch.setattr(error_history, "_MAX_SEARCH_SPANS", 1)
     monkeypatch.setattr(error_history, "monotonic", lambda: sum(searches))
 
@@ -171,13 +171,13 @@ def test_damage_that_the_history_finds_too_fails_no_round(with_stack, monkeypatc
             monkeypatch.undo()
             rebuild()
 
-        monkeypatch.setattr(ErrorTable, "periods", Mock(side_effect=damage))
+        monkeypatch.setattr(ErrorTable, "slots", Mock(side_effect=damage))
         monkeypatch.setattr(evaluator, "_rebuild", rebuild_while_reported_again)
 
         await history.advance()
 
         assert evaluator.health.failures == 0
-        assert history.table.periods()
+        assert history.table.slots()
 
     with_stack(scenario)
 
@@ -221,7 +221,7 @@ def test_request_that_a_range_cuts_forms_no_group_of_its_log_record(with_stack):
         stack.clock.advance(700)
         await stack.store.log_writer.write_protobuf(log_request(record))
         [logged] = await stack.groups()
-        # The span ends after its record, and starts in the previous period.
+        # The span ends after its record, and starts in the previous slot.
         await stack.store.write(batch(of_service("shop", failed)))
         assert await stack.groups(start=T0_NS + 600 * 10**9) == []
         [group] = await stack.groups()
@@ -298,7 +298,7 @@ def test_deletion_fails_if_the_logged_exceptions_cannot_be_counted(
     with_stack(scenario)
 
 
-@pytest.mark.parametrize("later_s", [0, DAY_S], ids=["same period", "another day"])
+@pytest.mark.parametrize("later_s", [0, DAY_S], ids=["same slot", "another day"])
 def test_deletion_keeps_the_history_of_other_expired_errors(with_stack, later_s):
     async def scenario(stack):
         await stack.fail("KeyError", version="1.0")
@@ -317,7 +317,7 @@ def test_deletion_keeps_the_history_of_other_expired_errors(with_stack, later_s)
     with_stack(scenario)
 
 
-def test_deletion_keeps_an_expired_occurrence_of_the_same_period(with_stack):
+def test_deletion_keeps_an_expired_occurrence_of_the_same_slot(with_stack):
     async def scenario(stack):
         await stack.fail("KeyError")
         [group] = await stack.groups()
@@ -349,7 +349,7 @@ def test_erased_history_lacks_the_environments_that_only_expired_spans_had(with_
     with_stack(scenario)
 
 
-def test_deletion_is_noticed_in_a_period_that_gained_as_many_spans(with_stack):
+def test_deletion_is_noticed_in_a_slot_that_gained_as_many_spans(with_stack):
     async def scenario(stack):
         await stack.fail("KeyError")
         [group] = await stack.groups()
@@ -376,13 +376,13 @@ def test_old_error_is_new_in_another_environment(with_stack):
 
 
 def test_a_round_searches_one_slice_of_a_backlog(with_stack, monkeypatch):
-    search, searches = error_history.ErrorHistory._search_periods, []
+    search, searches = error_history.ErrorHistory._search_slots, []
 
     async def slow(*arguments):
         searches.append(error_history.SLICE_S)
         await search(*arguments)
 
-    monkeypatch.setattr(error_history.ErrorHistory, "_search_periods", slow)
+    monkeypatch.setattr(error_history.ErrorHistory, "_search_slots", slow)
     monkeypatch.setattr(error_history, "_MAX_SEARCH_SPANS", 1)
     monkeypatch.setattr(error_history, "monotonic", lambda: sum(searches))
 
@@ -397,7 +397,7 @@ def test_a_round_searches_one_slice_of_a_backlog(with_stack, monkeypatch):
     with_stack(scenario)
 
 
-def test_search_of_past_periods_is_followed_by_upkeep(with_stack, monkeypatch):
+def test_search_of_past_slots_is_followed_by_upkeep(with_stack, monkeypatch):
     async def scenario(stack):
         history = stack.triage.history
         stack.clock.advance(DAY_S)

@@ -29,15 +29,15 @@ def _run(directory, scenario):
 def _time_out(stack, when, error=QueryDeadlineError):
     """Fail the reads of spans for which `when` holds, given their start and length."""
     samples = stack.store.reader.samples
-    of_period, zero_ns = samples.of_period, stack.clock.wall_ns()
+    of_window, zero_ns = samples.of_window, stack.clock.wall_ns()
     zero_s = zero_ns // 10**9 - stack.clock.now_s
 
     async def read(first_ns, last_ns):
         if when(first_ns // 10**9 - zero_s, (last_ns - first_ns) / 10**9):
             raise error("query timed out")
-        return await of_period(first_ns, last_ns)
+        return await of_window(first_ns, last_ns)
 
-    samples.of_period = read
+    samples.of_window = read
 
 
 async def _play(stack, fault, until_s):

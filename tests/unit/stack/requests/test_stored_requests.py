@@ -20,7 +20,7 @@ from zerostate.stack.store.aggregates.span_metrics import (
     Durations,
     MetricsQuery,
 )
-from zerostate.stack.store.capabilities import period_sample
+from zerostate.stack.store.capabilities import window_sample
 
 _MINUTE = T0_NS // MINUTE_NS
 _QUERY = MetricsQuery(first_minute=_MINUTE, last_minute=_MINUTE + 4)
@@ -189,7 +189,7 @@ def test_abandoned_requests_fail_and_last_as_long_as_their_callers_waited():
 
 @pytest.mark.parametrize(
     ("owner", "name"),
-    [(span_reader, "count_period"), (span_reader.SpanReader, "_read")],
+    [(span_reader, "count_window"), (span_reader.SpanReader, "_read")],
 )
 def test_minute_that_cannot_be_counted_stays_incomplete_after_a_restart(owner, name):
     spans = Recording().serve("api GET /", [0], facts=http(404))
@@ -239,7 +239,7 @@ def test_live_range_keeps_the_requests_of_a_route_without_operations(plain_s):
 
 @pytest.mark.parametrize("is_stored", [False, True])
 def test_sampled_minute_has_all_requests_but_is_an_estimate(monkeypatch, is_stored):
-    monkeypatch.setattr(period_sample, "STEP_SPANS", 50)
+    monkeypatch.setattr(window_sample, "STEP_SPANS", 50)
     spans = _operations(Recording(), [1] * 101).serve("api GET /", [1] * 103)
 
     async def run():
@@ -363,7 +363,7 @@ def test_view_is_incomplete_if_a_minute_cannot_be_counted():
 
     async def run():
         async with watched(spans.batch()) as stack:
-            with patch.object(span_reader, "count_period", side_effect=ValueError):
+            with patch.object(span_reader, "count_window", side_effect=ValueError):
                 figures = await stack.analyses.requests.figures(
                     _QUERY, View.SERVICE, waits=True
                 )
@@ -406,7 +406,7 @@ def test_partly_expired_minute_is_read_once_for_all_digests():
             await expire(stack, [expired.trace_id])
             await stack.analyses.data.feed.poll()
             with patch.object(
-                span_reader, "count_period", wraps=span_reader.count_period
+                span_reader, "count_window", wraps=span_reader.count_window
             ) as count:
                 assert await stack.analyses.statements.catch_up(inf)
                 assert await stack.analyses.requests.catch_up(inf)

@@ -5,7 +5,7 @@ import pyarrow as pa
 import pytest
 
 from kit.stack.spans import T0_NS
-from zerostate.stack.store.capabilities.period_sample import choose_sample, sample_keys
+from zerostate.stack.store.capabilities.window_sample import choose_sample, sample_keys
 
 TRACES = 40_000
 

@@ -13,7 +13,7 @@ from starlette.routing import Route
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.shared_views import waits
 from zerostate.stack.api.time_range import range_ns
-from zerostate.stack.derived.digest_table import LENGTHS, PERIOD_MINUTES
+from zerostate.stack.derived.digest_table import LENGTHS, SLOT_MINUTES
 from zerostate.stack.statements.schemas import QueryEndpoint, RankedQueries, RankedQuery
 from zerostate.stack.statements.stored import StoredStatements
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, minutes_of
@@ -61,7 +61,7 @@ def queries_route(statements: StoredStatements) -> Route:
 
 def _step_minutes(minutes: range) -> int:
     """Return a step of the trend that long digests can serve."""
-    lengths = (each * PERIOD_MINUTES for each in LENGTHS)
+    lengths = (each * SLOT_MINUTES for each in LENGTHS)
     length = next((each for each in lengths if each * _MIN_STEPS <= len(minutes)), 1)
     return length * -(-len(minutes) // (length * _MAX_STEPS))
 

@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import SpanRange
-from zerostate.stack.store.capabilities.period_sample import (
+from zerostate.stack.store.capabilities.window_sample import (
     BUCKET_BITS,
     KEY_COLUMNS,
     LOOKBACK_NS,
@@ -39,8 +39,8 @@ class SpanSamples(Protocol):
         until they are merged.
         """
 
-    async def of_period(self, first_ns: int, last_ns: int) -> Spans:
-        """Return the `period_sample` of the spans that start in an inclusive range.
+    async def of_window(self, first_ns: int, last_ns: int) -> Spans:
+        """Return the `window_sample` of the spans that start in an inclusive range.
 
         It includes those that started up to `LOOKBACK_NS` earlier and had not ended before.
         Weights are divided by the probability of the trace.
@@ -60,7 +60,7 @@ def sample_order(ids: tuple[bytes, bytes]) -> tuple[bytes, ...]:
     return ids[0][-2:], *ids
 
 
-def _period(rows: Sequence[StoredSpan], first_ns: int, last_ns: int) -> Spans:
+def _window(rows: Sequence[StoredSpan], first_ns: int, last_ns: int) -> Spans:
     if not rows:
         return Spans.of(())
     values = (
@@ -102,10 +102,10 @@ class PlainSamples:
             self._counts = counts
         return self._counts
 
-    async def of_period(self, first_ns: int, last_ns: int) -> Spans:
+    async def of_window(self, first_ns: int, last_ns: int) -> Spans:
         spans = SpanRange(None, max(0, first_ns - LOOKBACK_NS), last_ns)
         rows = await self._find(spans, first_ns)
-        return await asyncio.to_thread(_period, rows, first_ns, last_ns)
+        return await asyncio.to_thread(_window, rows, first_ns, last_ns)
 
     async def of_range(self, first_ns: int, last_ns: int, buckets: int) -> Spans:
         rows = await self._find(SpanRange(None, first_ns, last_ns))

@@ -12,7 +12,7 @@ from sqlglot import exp
 from typing_extensions import override
 
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.stack.store.capabilities import period_sample as rule
+from zerostate.stack.store.capabilities import window_sample as rule
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.clickhouse.conditions import ended_since
 from zerostate.stack.store.clickhouse.fields import KIND, to_clickhouse_sql
@@ -114,13 +114,13 @@ class ClickHouseSamples(SqlSamples):
         return sampled_spans(cast("ClickHouseSelection", selection), buckets)
 
     @override
-    def read_period(
+    def read_window(
         self, first_ns: int, last_ns: int, snapshot: BackendSnapshot
     ) -> Spans:
         backend = cast("ClickHouseBackend", snapshot)
         spans = backend.select_range(max(0, first_ns - rule.LOOKBACK_NS), last_ns, None)
-        period = spans.condition.and_(ended_since(first_ns))
-        source = f"{backend.schema.table(TRACES)} WHERE {to_clickhouse_sql(period)}"
+        window = spans.condition.and_(ended_since(first_ns))
+        source = f"{backend.schema.table(TRACES)} WHERE {to_clickhouse_sql(window)}"
         step = f"if({_START} < {first_ns}, -1, intDiv({_START}, {rule.STEP_NS}))"
         steps = backend.client.rows(
             f"""SELECT step, sumIf(spans, spans <= {rule.STEP_SPANS}),
@@ -144,7 +144,7 @@ class ClickHouseSamples(SqlSamples):
             factor = f"if({is_huge}, NOT ({is_cut}) OR {key} GLOBAL IN ({notable}), {factor})"
         sample = replace(
             spans,
-            condition=period.and_(exp.column("sample_factor") > 0),
+            condition=window.and_(exp.column("sample_factor") > 0),
             extra=f", {factor} AS sample_factor",
         )
         steps_s = sorted({at * rule.STEP_S for at, _ in cut if at >= 0})
@@ -158,7 +158,7 @@ def _count(backend: ClickHouseBackend, minutes: Intervals) -> dict[int, int]:
 
 
 def _kept_traces_sql(source: str, step: str) -> str:
-    """Return SQL for two arrays: the traces that `period_sample` keeps, and their factors."""
+    """Return SQL for two arrays: the traces that `window_sample` keeps, and their factors."""
     group = "OVER (PARTITION BY step, service, failed, entry)"
     strata = f"""
         SELECT {step} AS step, ServiceName AS service, {FAILED} AS failed, {_IS_ENTRY} AS entry,

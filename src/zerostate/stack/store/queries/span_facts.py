@@ -12,12 +12,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.stack.store.capabilities.period_sample import (
+from zerostate.stack.store.capabilities.statement_values import without_values
+from zerostate.stack.store.capabilities.window_sample import (
     dictionary_of,
     recoded,
     without_unused_values,
 )
-from zerostate.stack.store.capabilities.statement_values import without_values
 from zerostate.stack.traceql.syntax import Attribute, Scope
 from zerostate.trace_analysis.reading.columns.arrays import combine
 from zerostate.trace_analysis.reading.columns.spans import Array

@@ -14,7 +14,7 @@ from zerostate._base.caches import memoise
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.capabilities.analysis import SpanRange
-from zerostate.stack.store.capabilities.period_sample import (
+from zerostate.stack.store.capabilities.window_sample import (
     id_columns,
 )
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
@@ -80,12 +80,12 @@ class SqlSamples(ABC):
     async def minute_counts(self) -> Mapping[int, int]: ...
 
     @abstractmethod
-    def read_period(
+    def read_window(
         self, first_ns: int, last_ns: int, snapshot: BackendSnapshot
     ) -> Spans: ...
 
-    async def of_period(self, first_ns: int, last_ns: int) -> Spans:
-        return await self._query(partial(self.read_period, first_ns, last_ns))
+    async def of_window(self, first_ns: int, last_ns: int) -> Spans:
+        return await self._query(partial(self.read_window, first_ns, last_ns))
 
     async def of_range(self, first_ns: int, last_ns: int, buckets: int) -> Spans:
         times = first_ns, last_ns

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.patterns import anchored
-from zerostate.stack.store.capabilities.period_sample import id_columns
+from zerostate.stack.store.capabilities.window_sample import id_columns
 from zerostate.stack.store.evaluation.values import ARITHMETIC
 from zerostate.stack.store.model.work_fields import WORK_LABELS
 from zerostate.stack.store.queries.expressions import Column

@@ -155,7 +155,7 @@ def _is_new_record(alarm: Alarm) -> bool:
     return bool(
         counts[0] >= _MIN_LOGGED
         and rate >= _MIN_LOGGED * usual
-        and rate_evidence(counts, lengths_s) >= thresholds.MIN_PERIOD_EVIDENCE
+        and rate_evidence(counts, lengths_s) >= thresholds.MIN_RANGE_EVIDENCE
     )
 
 

@@ -54,7 +54,7 @@ def replacement_s(change: Change, batch: StepBatch) -> float:
     ends_s = np.unique(responses["start_s"] // step_s + 1) * step_s
     first_s = max(batch.since_s, change.progress.at_s)
     for end_s in ends_s[(ends_s > first_s) & (ends_s <= batch.until_s)].tolist():
-        # Earlier steps are not in every period, and so must not affect the result.
+        # Earlier steps are not in every batch, and so must not affect the result.
         abandoned_s = last_starts_s(attempts[attempts["start_s"] < end_s]).max(
             initial=end_s - BASELINE_STEPS * step_s
         )

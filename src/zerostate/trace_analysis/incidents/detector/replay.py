@@ -80,10 +80,10 @@ class Replay:
     def run(
         self, changes: Iterable[Change], position: Position, newest_s: float = -math.inf
     ) -> list[Change]:
-        """Detect changes up to now, re-evaluate periods whose data changed, and advance `position`.
+        """Detect changes up to now, re-evaluate time ranges whose data changed, and advance `position`.
 
         During a backlog, `newest_s` is the end of the summaries. A re-evaluation may have to run
-        until then, so it is deferred until the changed period is as long as the time between it and
+        until then, so it is deferred until the changed range is as long as the time between it and
         `newest_s`.
         """
         earlier, result = list(changes), list[Change]()

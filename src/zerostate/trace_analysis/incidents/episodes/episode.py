@@ -53,7 +53,7 @@ from zerostate.trace_analysis.incidents.measure.tracks import (
     Track,
 )
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.search.suspect import Mechanism, periods_of
+from zerostate.trace_analysis.incidents.search.suspect import Mechanism, ranges_of
 from zerostate.trace_analysis.incidents.shared.facts import Fact, Statement
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
@@ -264,7 +264,7 @@ def _case(
         timeline=timeline,
         suspect=suspect,
         symptoms=own,
-        periods=periods_of(own),
+        ranges=ranges_of(own),
         meters=meters,
         failed_traces=affected.failed_traces,
         backlog=[e for e in _symptoms_of(group) if e.series.signal is Signal.QUEUE],

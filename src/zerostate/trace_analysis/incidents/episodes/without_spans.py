@@ -23,7 +23,7 @@ from zerostate.trace_analysis.incidents.measure.tracks import (
     Track,
 )
 from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause, periods_of
+from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause, ranges_of
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
@@ -153,7 +153,7 @@ def hanging_episode(
         timeline=timeline,
         suspect=suspect,
         symptoms=found,
-        periods=periods_of(found),
+        ranges=ranges_of(found),
         meters=meters,
     )
     return episode_without_spans(change, Example.of(found[0].rows[:1])), case

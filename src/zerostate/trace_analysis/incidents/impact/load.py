@@ -12,7 +12,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,
     MIN_BASELINE,
     MIN_EVIDENCE,
-    MIN_PERIOD_EVIDENCE,
+    MIN_RANGE_EVIDENCE,
     MIN_RISK_RATIO,
     ONSET_S,
 )
@@ -83,7 +83,7 @@ def new_demand(
     totals = len(during), len(before)
     is_more_frequent = (
         counts[0] * totals[1] >= MIN_RISK_RATIO * counts[1] * totals[0]
-        and rate_evidence(counts, totals) >= MIN_PERIOD_EVIDENCE
+        and rate_evidence(counts, totals) >= MIN_RANGE_EVIDENCE
     )
     share, usual_share = (float(e[code] / e.sum()) for e in (busy_s, usual_s))
     # Requests that fail before they are routed only seem to be those of another route.

@@ -170,9 +170,9 @@ def _is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
         failure = failure_of(timeline, symptom.rows)
         return bool(has_left and failure and failure.code in DISCONNECTS)
     # A job ends, or prefers other executors. Checks, if there are any, know better.
-    period_s = start_s, symptom.end_s
+    range_s = start_s, symptom.end_s
     is_checked = len(
-        _calls(timeline, period_s, server=peer, operation=network_tasks.CHECK)
+        _calls(timeline, range_s, server=peer, operation=network_tasks.CHECK)
     )
     return bool(has_left or is_checked or not len(last_failures(timeline, symptom)))
 
@@ -188,8 +188,8 @@ def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
     if _delayed_share(timeline, symptom, symptom.series.service) >= CERTAIN_SHARE:
         return True
     start_s, last_s = symptom.start_s, symptom.last_s
-    period_s = start_s - BASELINE_S, last_s
-    tasks = _calls(timeline, period_s, Signal.OWN, operation=network_tasks.TASK)
+    range_s = start_s - BASELINE_S, last_s
+    tasks = _calls(timeline, range_s, Signal.OWN, operation=network_tasks.TASK)
     # A few large tasks suffice for such a delay, so their rise need not be significant.
     return bool(risen_rates(by_start(tasks), start_s, last_s, min_evidence=0))
 
@@ -221,13 +221,13 @@ def _delayed_share(timeline: Timeline, symptom: Symptom, hop: str) -> float:
 
 def _calls(
     timeline: Timeline,
-    period_s: tuple[float, float],
+    range_s: tuple[float, float],
     signal: Signal = Signal.CALL,
     **fields: str,
 ) -> Array:
-    """Return the rows in a period of the series that have the values `fields`."""
+    """Return the rows in a time range of the series that have the values `fields`."""
     parts = [
-        timeline.during(code, *period_s)
+        timeline.during(code, *range_s)
         for code, each in enumerate(timeline.series)
         if each.signal is signal
         and all(getattr(each, name) == value for name, value in fields.items())
@@ -237,8 +237,8 @@ def _calls(
 
 def last_failures(timeline: Timeline, silence: Symptom) -> Array:
     """Return the failed calls after which an executor received no more tasks."""
-    period_s = silence.start_s - ONSET_S, silence.start_s + ONSET_S
-    rows = _calls(timeline, period_s, server=silence.series.server)
+    range_s = silence.start_s - ONSET_S, silence.start_s + ONSET_S
+    rows = _calls(timeline, range_s, server=silence.series.server)
     # A task that succeeded after a failure shows that the failure ended nothing.
     is_task = np.array([e.operation == network_tasks.TASK for e in timeline.series])[
         rows["series"]
@@ -309,8 +309,8 @@ def _hops(timeline: Timeline, peer: str) -> list[str]:
 @rule
 def _has_failed(timeline: Timeline, hop: str, symptom: Symptom) -> bool:
     """Return whether a requester's or relay's own link was down while calls through it were affected."""
-    period_s = symptom.start_s - ONSET_S, symptom.end_s + ONSET_S
-    rows = _calls(timeline, period_s, server=hop)
+    range_s = symptom.start_s - ONSET_S, symptom.end_s + ONSET_S
+    rows = _calls(timeline, range_s, server=hop)
     is_of_link = np.array([e.error.startswith(_LINK_ERRORS) for e in timeline.labels])
     times_s = rows["start_s"][is_of_link[rows["label"]]]
     return len(times_s) >= MIN_AFFECTED and bool(

@@ -270,7 +270,7 @@ class Incident:
 
     @cached_property
     def outlasts_spans(self) -> bool:
-        """Whether the incident continued beyond the period whose spans were read to diagnose it."""
+        """Whether the incident continued beyond the window whose spans were read to diagnose it."""
         return any(self._end_of(each) > each.known_s for each in self.episodes)
 
     @cached_property

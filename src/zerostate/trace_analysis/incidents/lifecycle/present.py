@@ -29,10 +29,10 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 
 _MIN_LATEST_S: Final = 120
 _MAX_AGE_S: Final = 300
-"""The latest period moves by a minute at first, and by this much after an hour."""
+"""The latest window moves by a minute at first, and by this much after an hour."""
 
 
-def latest_period(cluster: Sequence[Change]) -> tuple[list[Change], tuple[int, int]]:
+def latest_window(cluster: Sequence[Change]) -> tuple[list[Change], tuple[int, int]]:
     """Return the recently active changes among related ones, and the range of their last minutes.
 
     The list is empty if the changes are too short to need a second diagnosis.
@@ -91,7 +91,7 @@ def up_to_date(
         own = [changes[key] for key in episode.changes if key in changes]
         later = [each for each in own if _outlasts(each, episode, own, witnessed_s)]
         silences = [each for each in later if each.track.effect is Effect.SILENT]
-        # Without the spans of its latest period, a change stays where it is.
+        # Without the spans of its latest window, a change stays where it is.
         split = {each.key for each in silences} | {
             key
             for each in latest

@@ -193,10 +193,10 @@ def unexplained(
             if not any(each.coincides(change) for each in own):
                 yield change
             continue
-        periods_s = [(e.start_s, e.end_s) for e in own if e.accounts_for(change)]
+        ranges_s = [(e.start_s, e.end_s) for e in own if e.accounts_for(change)]
         if change.track.effect is Effect.LOGGING:
-            periods_s += _outages_of_callees(change, incidents, history)
-        yield from _remainders(change, sorted(periods_s), history)
+            ranges_s += _outages_of_callees(change, incidents, history)
+        yield from _remainders(change, sorted(ranges_s), history)
 
 
 def _outages_of_callees(

@@ -439,10 +439,10 @@ def _marks(incident: Incident) -> tuple[str, ...]:
 
 def _seen(record: IncidentRecord, incident: Incident, key: str) -> IncidentRecord:
     """Update the times, ids and hashes by which a stored record recognises its incident."""
-    period_s = incident.start_s, incident.end_s
+    range_s = incident.start_s, incident.end_s
     is_known = key == record.id or key in record.aliases
     marks = _marks(incident)
-    if is_known and (record.start_s, record.end_s, record.marks) == (*period_s, marks):
+    if is_known and (record.start_s, record.end_s, record.marks) == (*range_s, marks):
         return replace(record, last_seen=None) if record.last_seen else record
     return replace(
         record,

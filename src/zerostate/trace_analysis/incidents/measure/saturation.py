@@ -72,7 +72,7 @@ class MetricReading(NamedTuple):
     container: str = ""
 
 
-class Periods(NamedTuple):
+class ComparedRanges(NamedTuple):
     """The start and the end of a fault, and of the healthy time with which it is compared."""
 
     during_s: tuple[float, float]
@@ -148,22 +148,20 @@ class Meters:
         self,
         affected: Mapping[Origin, int],
         healthy: Sequence[Origin],
-        periods: Periods,
+        ranges: ComparedRanges,
     ) -> list[Saturation]:
         """Return the resources that were saturated where most affected requests were served.
 
         Args:
             affected: The number of affected requests of each process.
             healthy: The processes of the same service that served only other requests.
-            periods: The times to compare.
+            ranges: The times to compare.
         """
         found: dict[Resource, Saturation] = {}
         for meter, curves in self._curves.items():
             if meter.resource in found or not curves:
                 continue
-            measure = partial(
-                _saturation, meter, curves, periods, [*affected, *healthy]
-            )
+            measure = partial(_saturation, meter, curves, ranges, [*affected, *healthy])
             own = {each: measure(each) for each in affected}
             served = sum(count for each, count in affected.items() if own[each])
             if not served or served < CERTAIN_SHARE * sum(affected.values()):
@@ -239,15 +237,15 @@ def _sum(readings: Iterable[MetricReading], times_s: Array) -> Array:
     return total
 
 
-def _values(curve: MetricReading, period_s: tuple[float, float]) -> Array:
-    is_inside = (curve.times_s > period_s[0]) & (curve.times_s <= period_s[1])
+def _values(curve: MetricReading, range_s: tuple[float, float]) -> Array:
+    is_inside = (curve.times_s > range_s[0]) & (curve.times_s <= range_s[1])
     return np.asarray(curve.values[is_inside])
 
 
 def _saturation(
     meter: Meter,
     curves: Sequence[MetricReading],
-    periods: Periods,
+    ranges: ComparedRanges,
     processes: Sequence[Origin],
     origin: Origin,
 ) -> Saturation | None:
@@ -257,13 +255,13 @@ def _saturation(
         own = [each for each in curves if each.owner.host == origin.host != ""]
     else:
         own = [each for each in curves if describes(each.owner, origin)]
-    start_s, end_s = periods.during_s
+    start_s, end_s = ranges.during_s
     found = []
     for curve in own:
         # A short fault may lie between two exports, so the next one counts too.
         next_s = curve.times_s[curve.times_s >= end_s].min(initial=np.inf)
         late_s = start_s, max(end_s, min(next_s, start_s + EXPORT_INTERVAL_S))
-        during, before = _values(curve, late_s), _values(curve, periods.before_s)
+        during, before = _values(curve, late_s), _values(curve, ranges.before_s)
         if not len(during):
             continue
         if meter.unit is Unit.INCREASE:
@@ -275,7 +273,7 @@ def _saturation(
         first_s = start_s - EXPORT_INTERVAL_S
         older = [each for each in curves if each.times_s.min(initial=np.inf) < first_s]
         if not len(before) or (older and curve.times_s[0] >= first_s):
-            before = _predecessors(curve, older or curves, periods)
+            before = _predecessors(curve, older or curves, ranges)
         value = float(np.quantile(during, _SUSTAINED_QUANTILE, method="higher"))
         usual = float(np.median(before)) if len(before) else None
         if usual is None:
@@ -294,12 +292,12 @@ def _saturation(
 
 
 def _predecessors(
-    curve: MetricReading, curves: Sequence[MetricReading], periods: Periods
+    curve: MetricReading, curves: Sequence[MetricReading], ranges: ComparedRanges
 ) -> Array:
     """Return the earlier values of a metric in the whole service, as a baseline for a new instance."""
     is_service = curve.owner.name != UNKNOWN_SERVICE
     parts = [
-        _values(each, periods.before_s)
+        _values(each, ranges.before_s)
         for each in curves
         if is_service
         and (each.name, each.owner.service) == (curve.name, curve.owner.service)

@@ -26,7 +26,7 @@ def blocking_call(case: Case) -> Reasons:
     series, timeline = case.main.series, case.timeline
     if (series.signal, case.main.effect) != (Signal.CALL, Effect.SLOW):
         return unmet("the fault is no slowdown of calls to a dependency")
-    start_s = case.periods.during_s[0]
+    start_s = case.ranges.during_s[0]
     waiting = np.concatenate(
         [each.rows for each in case.distinct if each.series.signal is Signal.CALL]
     )
@@ -44,7 +44,7 @@ def blocking_call(case: Case) -> Reasons:
     earlier = rows_of(
         timeline,
         series,
-        case.periods.before_s[0],
+        case.ranges.before_s[0],
         start_s - ONSET_S,
         server=series.server,
     )

@@ -13,7 +13,7 @@ from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, R
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
-from zerostate.trace_analysis.incidents.measure.saturation import Meters, Periods
+from zerostate.trace_analysis.incidents.measure.saturation import ComparedRanges, Meters
 from zerostate.trace_analysis.incidents.measure.summaries import OTHER_OPERATIONS
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
@@ -120,7 +120,7 @@ class Case:
     timeline: Timeline
     suspect: SuspectedCause
     symptoms: Sequence[Symptom]
-    periods: Periods
+    ranges: ComparedRanges
     meters: Meters
     spans: Mapping[int, Sequence[SpanDetail]] = field(default_factory=dict)
     logs: Sequence[LogPattern] = ()
@@ -166,12 +166,12 @@ class Case:
     @cached_property
     def load(self) -> RequestSample:
         """A sample of the requests to the affected component, now and before, if their rate has risen."""
-        return load_sample(self.timeline, self.main, self.periods)
+        return load_sample(self.timeline, self.main, self.ranges)
 
     @cached_property
     def longest(self) -> RequestSample:
         """The longest requests of a service that was busy, and earlier ones."""
-        return longest_sample(self.timeline, self.service, self.periods)
+        return longest_sample(self.timeline, self.service, self.ranges)
 
     @cached_property
     def served_by(self) -> Array:
@@ -189,7 +189,7 @@ class Case:
         codes = np.concatenate(parts)
         if codes.max(initial=-1) < 0:
             # Calls without a response do not show which process they were sent to.
-            start_s, end_s = self.periods.during_s
+            start_s, end_s = self.ranges.during_s
             rows = self.timeline.served({server}, start_s - AFTERMATH_S, end_s)
             lead_s, lag_s = np.minimum((STEP_S, QUIET_S), (end_s - start_s) / 3)
             times_s = rows["start_s"]
@@ -262,7 +262,7 @@ class Case:
         is_other = ~requests.is_affected & (
             requests.is_earlier == found.is_against_past
         )
-        is_past = self.periods.before_s[1] <= self.periods.during_s[0]
+        is_past = self.ranges.before_s[1] <= self.ranges.during_s[0]
         is_rejected = self.main.effect is Effect.REJECTING and not self._is_handled
         return fact(
             "contrast",

@@ -30,7 +30,7 @@ from zerostate.trace_analysis.incidents.shared.facts import fact, shorten_error
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     MIN_AFFECTED,
-    MIN_PERIOD_EVIDENCE,
+    MIN_RANGE_EVIDENCE,
     ONSET_S,
 )
 from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
@@ -61,7 +61,7 @@ def is_new_action(change: LogPattern) -> bool:
 @rule
 def operator_action(case: Case) -> Reasons:
     """Yield a reload or the like that was not logged before, and with which the fault began."""
-    start_s = case.periods.during_s[0]
+    start_s = case.ranges.during_s[0]
     # A new process also loads its configuration.
     if case.suspect.mechanism is Mechanism.DEPLOYMENT:
         return unmet("a release is blamed")
@@ -90,7 +90,7 @@ def logged_exception(
 
     `name` is that of its service without the namespace, by which logs are searched.
     """
-    series, period_s = change.track.series, (change.start_s, change.progress.last_s + 1)
+    series, range_s = change.track.series, (change.start_s, change.progress.last_s + 1)
     namespace = series.service.removesuffix(name).removesuffix("/")
     attributes = attribute_filter({NAMESPACE_KEY: namespace} if namespace else {})
     parameters = (
@@ -110,7 +110,7 @@ def logged_exception(
                     "logs",
                     " ".join(search_words(series.operation)),
                     name,
-                    period_s,
+                    range_s,
                     parameters,
                 ),
             )
@@ -158,7 +158,7 @@ def new_message(case: Case) -> Reasons:
             is_related = not _starts_late(case, each)
         is_proven = each.is_event or (
             len(each.traces) >= MIN_AFFECTED
-            and (is_fatal or each.evidence >= MIN_PERIOD_EVIDENCE)
+            and (is_fatal or each.evidence >= MIN_RANGE_EVIDENCE)
         )
         # A record of the failure itself adds nothing to its exception, nor does a caller's.
         is_echo = case.is_failure and (

@@ -37,14 +37,14 @@ def saturated_resources(case: Case) -> Reasons:
     if server in timeline.services:
         is_own = np.array([*(e.service == server for e in timeline.origins), False])
         origins = case.served_by[is_own[case.served_by]]
-        found = saturations(timeline, case.meters, origins, case.periods)
+        found = saturations(timeline, case.meters, origins, case.ranges)
         instance = _only_instance(case, origins)
     elif case.suspect.mechanism is Mechanism.ZONE:
         return unmet("a zone has no metrics")
     else:
         # The callers of a slow dependency saturate too, so only its own host counts.
         host = Origin.of("", {})._replace(host=host_of(server))
-        found = case.meters.saturations({host: 1}, (), case.periods)
+        found = case.meters.saturations({host: 1}, (), case.ranges)
     if not found:
         return unmet(
             "no metric of the blamed processes or host shows a new saturation",
@@ -80,7 +80,7 @@ def _only_instance(case: Case, origins: Array) -> str:
 
     The result is '' otherwise, or if a version, instance or host is already blamed.
     """
-    served = case.timeline.served({case.suspect.server}, *case.periods.during_s)
+    served = case.timeline.served({case.suspect.server}, *case.ranges.during_s)
     own, serving = (
         {case.timeline.origins[code].instance for code in np.unique(each).tolist()}
         for each in (origins, served["origin"])
@@ -109,7 +109,7 @@ def _query(case: Case, saturation: Saturation) -> EvidenceQuery:
         statistic = "avg"
     # With two steps per export, one of them has the value of that export alone.
     interval_s = median(np.diff(curve.times_s)) if len(curve.times_s) > 1 else 0
-    start_s, end_s = case.periods.during_s
+    start_s, end_s = case.ranges.during_s
     shortest_s = math.ceil((end_s - start_s + BASELINE_S) / _MAX_STEPS)
     parameters = (
         ("attributes", attribute_filter(attributes)),

@@ -29,7 +29,7 @@ _MIN_RESTARTS: Final = 2
 
 @rule
 def crash_loop(case: Case) -> Reasons:
-    timeline, (start_s, end_s) = case.timeline, case.periods.during_s
+    timeline, (start_s, end_s) = case.timeline, case.ranges.during_s
     rows = timeline.served(
         {case.suspect.server}, start_s - AFTERMATH_S, end_s + AFTERMATH_S
     )

@@ -35,7 +35,7 @@ def retry_storm(case: Case) -> Reasons:
             server=case.suspect.server,
             signal=Signal.TRANSIT,
         )
-        for each in case.periods
+        for each in case.ranges
     )
     retried = now[now["has_failed_span"] & (now["calls"] > 1)]
     if min(len(retried), len(before)) < MIN_BASELINE:

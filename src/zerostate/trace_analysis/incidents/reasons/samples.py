@@ -13,7 +13,7 @@ from zerostate.trace_analysis.incidents.measure.contrast import (
     EARLIEST,
     ComparedRequests,
 )
-from zerostate.trace_analysis.incidents.measure.saturation import Periods
+from zerostate.trace_analysis.incidents.measure.saturation import ComparedRanges
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
@@ -70,7 +70,9 @@ def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> RequestSample:
     return sample
 
 
-def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> RequestSample:
+def load_sample(
+    timeline: Timeline, main: Symptom, ranges: ComparedRanges
+) -> RequestSample:
     """Sample all requests to an affected service or dependency, weighted in requests per second.
 
     The sample is empty unless their rate has risen.
@@ -78,7 +80,7 @@ def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> RequestS
     series = main.series
     is_served = series.signal in (Signal.OWN, Signal.REQUEST, Signal.TRANSIT)
     signal = Signal.OWN if is_served else series.signal
-    start_s, end_s = periods.during_s[0], main.last_s
+    start_s, end_s = ranges.during_s[0], main.last_s
     parts = [
         timeline.during(code, start_s - BASELINE_S, end_s)
         for code, each in enumerate(timeline.series)
@@ -96,16 +98,18 @@ def load_sample(timeline: Timeline, main: Symptom, periods: Periods) -> RequestS
     return RequestSample(rows, requests._replace(weights=weights))
 
 
-def longest_sample(timeline: Timeline, service: str, periods: Periods) -> RequestSample:
+def longest_sample(
+    timeline: Timeline, service: str, ranges: ComparedRanges
+) -> RequestSample:
     """Sample a service's longest requests during a fault, and earlier requests for comparison.
 
     Weights are shares of the total request time. The sample is empty unless the longest requests
     alone could have kept the service busy.
     """
-    now, before = (timeline.served({service}, *each) for each in periods)
+    now, before = (timeline.served({service}, *each) for each in ranges)
     now = now[~(now["is_open_ended"] | now["is_orphan"]) & (now["weight"] == 1)]
     longest = now[np.argsort(-now["request_time_s"], kind="stable")[:_MAX_REQUESTS]]
-    total_s, (start_s, end_s) = now["request_time_s"].sum(), periods.during_s
+    total_s, (start_s, end_s) = now["request_time_s"].sum(), ranges.during_s
     if longest["request_time_s"].sum() <= max(end_s - start_s, CERTAIN_SHARE * total_s):
         return _sample(now[:0], now[:0], now[:0])
     # The requests that cause a slowdown begin before the first one that suffers.

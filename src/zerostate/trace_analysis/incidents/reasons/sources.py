@@ -72,7 +72,7 @@ def reasons_of(case: Case) -> list[Reason]:
     is_network = is_of_network(case.timeline, case.main)
     for source in (_recorded_fault,) if is_network else SOURCES:
         for reason in source(case):
-            found.setdefault(reason.kind, _with_period(case, reason))
+            found.setdefault(reason.kind, _with_range(case, reason))
     if error := found.get("exception") or found.get("log") or status_message(case):
         found |= {each.kind: each for each in named_dependency(case, error)}
     # What the deliveries of a message or the requests of a surge share only identifies them.
@@ -100,13 +100,13 @@ def _is_weaker(attribute: Reason, found: Mapping[str, Reason]) -> bool:
     return not is_clear and not found.keys().isdisjoint(("table", "blocker"))
 
 
-def _with_period(case: Case, reason: Reason) -> Reason:
+def _with_range(case: Case, reason: Reason) -> Reason:
     """Set the time range of a reason's query to that of the fault, with wider margins for metrics."""
-    start_s, end_s = case.periods.during_s
-    period_s = start_s - ONSET_S, end_s + 1
+    start_s, end_s = case.ranges.during_s
+    range_s = start_s - ONSET_S, end_s + 1
     if reason.query.signal == "metrics":
-        period_s = start_s - BASELINE_S, end_s + EXPORT_INTERVAL_S
-    return reason._replace(query=reason.query._replace(period_s=period_s))
+        range_s = start_s - BASELINE_S, end_s + EXPORT_INTERVAL_S
+    return reason._replace(query=reason.query._replace(period_s=range_s))
 
 
 @rule

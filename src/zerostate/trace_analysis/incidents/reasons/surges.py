@@ -88,9 +88,7 @@ def surge(case: Case) -> Reasons:
 def expensive_route(case: Case) -> Reasons:
     """Yield the route that was called far more often, and took most of a service's time."""
     timeline, service = case.timeline, case.service
-    demand = case.suspect.demand or new_demand(
-        timeline, service, *case.periods.during_s
-    )
+    demand = case.suspect.demand or new_demand(timeline, service, *case.ranges.during_s)
     if isinstance(demand, Unmet):
         return demand
     own, share, usual_share = demand
@@ -117,7 +115,7 @@ def expensive_client(case: Case) -> Reasons:
     if case.is_failure and case.suspect.server != case.service:
         return unmet("requests that wait for a broken dependency are its victims")
     requests, found = case.longest.requests, []
-    total = len(case.timeline.served({case.service}, *case.periods.during_s))
+    total = len(case.timeline.served({case.service}, *case.ranges.during_s))
     for each in candidates(case, case.longest):
         is_new = not each.has_value[requests.is_earlier].any()
         is_of_client = (each.key.scope, each.operator, len(each.values)) == (

@@ -42,7 +42,7 @@ def slow_table(case: Case) -> Reasons:
     rows = Loss([e for e in case.alike if e.series[3:] == series[3:]]).rows
     calls = partial(rows_of, timeline, series, server=series.server, signal=Signal.CALL)
     shares = _shares(timeline, rows)
-    usual = _shares(timeline, calls(*case.periods.before_s))
+    usual = _shares(timeline, calls(*case.ranges.before_s))
     # Of tables that are joined, the one at fault has no healthy queries meanwhile.
     meanwhile = calls(rows["start_s"][0], rows["start_s"][-1])
     healthy = _shares(timeline, meanwhile[~np.isin(meanwhile["span"], rows["span"])])

@@ -28,14 +28,14 @@ from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.search.suspect import (
     Mechanism,
     SuspectedCause,
-    periods_of,
+    ranges_of,
     saturations,
 )
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,
     MIN_BASELINE,
-    MIN_PERIOD_EVIDENCE,
+    MIN_RANGE_EVIDENCE,
     MIN_REQUEST_SLOWDOWN,
     MINOR_RATIO,
     MOST_SHARE,
@@ -95,7 +95,7 @@ def saturation(scene: Scene, loss: Loss) -> SuspectedCause | None:
         return None
     symptom = loss.core.main
     found = saturations(
-        scene.timeline, scene.meters, symptom.rows["origin"], periods_of([symptom])
+        scene.timeline, scene.meters, symptom.rows["origin"], ranges_of([symptom])
     )
     # A callee on the same host may be what saturates that.
     if any(e.meter.resource in STALLING and not e.meter.is_of_host for e in found):
@@ -255,7 +255,7 @@ def _is_shifted(added_s: Array, usual_count: int) -> bool:
     slower, count = int(np.count_nonzero(added_s > 0)), len(added_s)
     return bool(
         slower >= MOST_SHARE * count
-        and evidence(slower, count, usual_count / 2, usual_count) >= MIN_PERIOD_EVIDENCE
+        and evidence(slower, count, usual_count / 2, usual_count) >= MIN_RANGE_EVIDENCE
     )
 
 

@@ -139,14 +139,14 @@ def _missed_cache(
     series, start_s = symptom.series, float(symptom.rows["request_start_s"][0])
     # The database may take a while to slow down.
     before_s = start_s - AFTERMATH_S - BASELINE_S, start_s - AFTERMATH_S
-    periods_s = (start_s, symptom.last_s), before_s
+    ranges_s = (start_s, symptom.last_s), before_s
 
     def users(code: int) -> Array:
-        return np.array([len(timeline.during(code, *each)) for each in periods_s])
+        return np.array([len(timeline.during(code, *each)) for each in ranges_s])
 
     # A miss costs the same queries as before. Many more are the work of new code.
     calls, usual_calls = (
-        median(timeline.during(symptom.code, *each)["calls"]) for each in periods_s
+        median(timeline.during(symptom.code, *each)["calls"]) for each in ranges_s
     )
     if usual_calls and is_increase(calls, usual_calls, CALLS):
         return None

@@ -20,7 +20,7 @@ from zerostate.trace_analysis.incidents.search.suspect import (
     PLACES,
     Mechanism,
     SuspectedCause,
-    periods_of,
+    ranges_of,
     saturations,
 )
 from zerostate.trace_analysis.incidents.shared.decisions import rule
@@ -191,7 +191,7 @@ def _place(
     is_proven = len({each.service for each in own if each.proof}) > 1
     if not is_proven and field is Mechanism.HOST and len({e.service for e in own}) > 1:
         origins = np.concatenate([each.loss.rows[each.name] for each in own])
-        found = saturations(timeline, meters, origins, periods_of(leader.loss.symptoms))
+        found = saturations(timeline, meters, origins, ranges_of(leader.loss.symptoms))
         is_proven = any(each.meter.is_of_host for each in found)
     return _Place(field, tuple(sorted(values)), list(residents)) if is_proven else None
 
@@ -200,12 +200,12 @@ def _neighbours(
     timeline: Timeline, field: str, values: Sequence[str], leader: _Side
 ) -> Iterator[_Side]:
     """Yield the slowdowns of other services on a host or in a zone that were too slight to detect."""
-    periods = periods_of(leader.loss.symptoms)
+    ranges = ranges_of(leader.loss.symptoms)
     is_there = np.isin([getattr(each, field) for each in timeline.origins], values)
     for code, series in enumerate(timeline.series):
         if series.signal is not Signal.OWN or series.service == leader.service:
             continue
-        now, usual = (timeline.during(code, *each) for each in periods)
+        now, usual = (timeline.during(code, *each) for each in ranges)
         # One host may always have been slower than the others.
         usual = usual[is_there[usual["origin"]]]
         slow = now[now["time_s"] >= TIME.limit(median(usual["time_s"]))]

@@ -10,8 +10,8 @@ from zerostate.trace_analysis.incidents.impact.load import Demand
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.saturation import (
+    ComparedRanges,
     Meters,
-    Periods,
     Saturation,
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
@@ -72,14 +72,14 @@ class SuspectedCause(NamedTuple):
         return fact("place", kind=str(kind), count=len(self.values), names=self.values)
 
 
-def periods_of(symptoms: Sequence[Symptom]) -> Periods:
+def ranges_of(symptoms: Sequence[Symptom]) -> ComparedRanges:
     start_s = min(each.start_s for each in symptoms)
     end_s = max(each.end_s for each in symptoms)
-    return Periods((start_s, end_s), (start_s - 2 * BASELINE_S, start_s))
+    return ComparedRanges((start_s, end_s), (start_s - 2 * BASELINE_S, start_s))
 
 
 def saturations(
-    timeline: Timeline, meters: Meters, origins: Array, periods: Periods
+    timeline: Timeline, meters: Meters, origins: Array, ranges: ComparedRanges
 ) -> list[Saturation]:
     """Return the resources, such as CPU, that were saturated only in the affected processes.
 
@@ -92,10 +92,10 @@ def saturations(
     }
     services = {each.service for each in affected}
     instances = {each.instance for each in affected}
-    served = timeline.served(services, *periods.during_s)["origin"]
+    served = timeline.served(services, *ranges.during_s)["origin"]
     healthy = [
         timeline.origins[code]
         for code in np.flatnonzero(np.bincount(served) >= MIN_BASELINE).tolist()
         if timeline.origins[code].instance not in instances
     ]
-    return meters.saturations(affected, healthy, periods)
+    return meters.saturations(affected, healthy, ranges)

@@ -29,8 +29,8 @@ MIN_AFFECTED: Final = 3
 MIN_EVIDENCE: Final = 17.0
 """The log-likelihood ratio that opens a change; chance reaches it once in 100 million tests."""
 
-MIN_PERIOD_EVIDENCE: Final = 6.0
-"""One test of a given period needs less evidence than a search of all periods."""
+MIN_RANGE_EVIDENCE: Final = 6.0
+"""One test of a given time range needs less evidence than a search of all ranges."""
 
 MIN_SHARE: Final = 0.05
 MIN_RISK_RATIO: Final = 3

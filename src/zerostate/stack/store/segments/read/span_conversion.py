@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from zerostate._base.caches import memoise
 from zerostate.stack.otlp import service_name
 from zerostate.stack.otlp.columns import Columns
-from zerostate.stack.store.capabilities.period_sample import (
+from zerostate.stack.store.capabilities.window_sample import (
     KEY_COLUMNS,
     dictionary_of,
     recoded,

@@ -11,7 +11,8 @@ from typing_extensions import override
 
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.stack.store.capabilities.period_sample import (
+from zerostate.stack.store.capabilities.span_samples import BUCKETS
+from zerostate.stack.store.capabilities.window_sample import (
     KEY_COLUMNS,
     LOOKBACK_NS,
     choose_sample,
@@ -19,7 +20,6 @@ from zerostate.stack.store.capabilities.period_sample import (
     id_columns,
     sample_keys,
 )
-from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.context.cancellation import check_deadline
 from zerostate.stack.store.queries.backend import BackendSelection, BackendSnapshot
 from zerostate.stack.store.queries.span_samples import (
@@ -57,8 +57,8 @@ _MAX_GROUP_SPANS: Final = 250_000
 """The spans from which a sample is chosen at a time, at about 120 bytes each."""
 
 _MIN_CACHED_RATIO: Final = 1 / 2
-"""A new segment of which a period keeps this share is converted entirely, and cached, because
-the next two periods overlap it."""
+"""A new segment of which a window keeps this share is converted entirely, and cached, because
+the next two windows overlap it."""
 
 _SMALL_SPANS: Final = 10_000
 """The rows of such a segment take a megabyte, which even shrunken caches hold."""
@@ -81,11 +81,11 @@ class SegmentSamples(SqlSamples):
         return await self._counts.current()
 
     @override
-    def read_period(
+    def read_window(
         self, first_ns: int, last_ns: int, snapshot: BackendSnapshot
     ) -> Spans:
         stored = cast("Snapshot", snapshot)
-        segments = dict(_of_period(stored, first_ns, last_ns))
+        segments = dict(_of_window(stored, first_ns, last_ns))
         keys = (
             _keys(stored, e, is_cached=is_cached) for e, is_cached in segments.items()
         )
@@ -127,10 +127,10 @@ class SegmentSamples(SqlSamples):
         return spans_in(tables, _segments(selection).segments)
 
 
-def _of_period(
+def _of_window(
     stored: Snapshot, first_ns: int, last_ns: int
 ) -> Iterator[tuple[Segment, bool]]:
-    """Yield the segments that may have spans of a period, and whether to cache their columns."""
+    """Yield the segments that may have spans of a window, and whether to cache their columns."""
     newer_spans = 0
     for segment in reversed(stored.segments):
         newer_spans += segment.span_count
@@ -149,7 +149,7 @@ def _of_period(
 def _running(stored: Snapshot, segment: Segment, at_ns: int) -> Segment:
     """Return a segment in memory with at least the spans of a file that end from `at_ns` on.
 
-    A few long spans would otherwise have the file decoded for each of the next periods.
+    A few long spans would otherwise have the file decoded for each of the next windows.
     """
     check_deadline(stored.deadline_s)
     key = "running", ref(segment)

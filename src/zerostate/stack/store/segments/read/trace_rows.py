@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 from sqlglot import exp, select
 
 from zerostate.errors import StoreCorruptError
-from zerostate.stack.store.capabilities.period_sample import without_unused_values
+from zerostate.stack.store.capabilities.window_sample import without_unused_values
 from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.engine import Engine, UnreadableError
 from zerostate.stack.store.segments.format.arrays import ids_of

@@ -51,8 +51,8 @@ async def _results(reader, first_minute):
     for buckets in (BUCKETS // 8, BUCKETS // 16):
         spans = await reader.samples.of_range(first_ns, 2**62, buckets)
         results.append(sorted(spans.rows["key"].tolist()))
-    period = await reader.samples.of_period(first_ns, first_ns + 10 * MINUTE_NS - 1)
-    results.append(sorted(period.rows["key"].tolist()))
+    window = await reader.samples.of_window(first_ns, first_ns + 10 * MINUTE_NS - 1)
+    results.append(sorted(window.rows["key"].tolist()))
     return results
 
 

@@ -7,7 +7,7 @@ from kit.stack.spans import T0_NS
 from kit.stack.stores import one, with_store
 from zerostate.stack.store import TraceQuery
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.stack.store.capabilities import period_sample
+from zerostate.stack.store.capabilities import window_sample
 from zerostate.stack.store.segments.read import span_conversion, span_samples
 from zerostate.stack.traceql import parse
 
@@ -51,12 +51,12 @@ def test_weights_stay_with_their_spans_if_some_segments_are_cached(
     async def work(store):
         for number in (1, 2, 3):
             await _seal(store, number)
-        return await store.reader.samples.of_period(T0_NS, T0_NS + MINUTE_NS - 1)
+        return await store.reader.samples.of_window(T0_NS, T0_NS + MINUTE_NS - 1)
 
     monkeypatch.setattr(span_samples, "_selected", convert_oldest)
     # The newest segment is read first.
     monkeypatch.setattr(
-        period_sample, "sample_factors", lambda *_: np.float32([3, 2, 1])
+        window_sample, "sample_factors", lambda *_: np.float32([3, 2, 1])
     )
     rows = with_store(tmp_path, work).rows
 

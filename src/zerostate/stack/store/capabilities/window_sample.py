@@ -1,8 +1,8 @@
-"""The stratified sample of traces that `SpanSamples.of_period` returns.
+"""The stratified sample of traces that `SpanSamples.of_window` returns.
 
 `clickhouse.span_samples` implements the same rule in SQL.
 
-1. Spans are grouped into steps by their start. Those before the period form one step.
+1. Spans are grouped into steps by their start. Those before the window form one step.
 2. A trace with more than `STEP_SPANS` spans in a step is huge. It is always kept and is not
    counted below, but of such a step only `MAX_HUGE_TRACE_SPANS` entry spans remain, and as
    many failed spans. The sample lists these steps, so that a caller can read them in full.
@@ -11,7 +11,7 @@
 4. Each step has a quota, and the probability of a stratum is ``2 ** (quota - rank)``, at
    most 1. The quota is the largest at which the traces are expected to have at most
    `STEP_SPANS` spans in the step, but at least `MIN_QUOTA`.
-5. A trace has the largest probability of its strata. The spans before the period count only
+5. A trace has the largest probability of its strata. The spans before the window count only
    if it has no others.
 """
 
@@ -35,7 +35,7 @@ STEP_SPANS: Final = 5_000
 MAX_HUGE_TRACE_SPANS: Final = 500
 
 LOOKBACK_NS: Final = 300 * NS_PER_S
-"""How long before a period the spans that reach into it may have started."""
+"""How long before a window the spans that reach into it may have started."""
 
 MIN_QUOTA: Final = 4
 """A stratum of up to 16 spans is complete, and a larger one keeps at least 8 on average."""
@@ -176,7 +176,7 @@ def sample_factors(keys: pa.Table, steps: Array) -> Array:
     """Return the inverse probability of each span that is kept, and 0 or `_CUT` for the others.
 
     Args:
-        keys: The `sample_keys` of all `candidates` of a period.
+        keys: The `sample_keys` of all `candidates` of a window.
         steps: Their steps.
     """
     if np.bincount(combine(steps)[1]).max(initial=0) <= STEP_SPANS:
@@ -201,7 +201,7 @@ def sample_factors(keys: pa.Table, steps: Array) -> Array:
 
 
 def cut_steps_s(keys: pa.Table, steps: Array, first_ns: int) -> list[int]:
-    """Return the starts of the period's steps in which `sample_factors` cuts a trace."""
+    """Return the starts of the window's steps in which `sample_factors` cuts a trace."""
     if np.bincount(keys["bucket"].to_numpy()).max(initial=0) <= STEP_SPANS:
         return []
     rows, parts = combine(_codes(keys["trace"]), steps)
@@ -210,7 +210,7 @@ def cut_steps_s(keys: pa.Table, steps: Array, first_ns: int) -> list[int]:
 
 
 def candidates(keys: pa.Table, first_ns: int, last_ns: int) -> tuple[Array, Array]:
-    """Return the indices and steps of the spans of a period. Step 0 precedes the period.
+    """Return the indices and steps of the spans of a window. Step 0 precedes the window.
 
     Of a huge trace, it omits the spans that cannot affect the sample, to save memory.
     """
@@ -255,7 +255,7 @@ def _stratified(keys: pa.Table, traces: Array, steps: Array, parts: Array) -> Ar
         expected = np.bincount(own_steps, np.ldexp(sizes, np.minimum(quota - ranks, 0)))
         quotas[expected <= STEP_SPANS] = quota
     halvings = np.clip(ranks - quotas[own_steps], 0, BUCKET_BITS)
-    # The offset lets any part inside the period take precedence.
+    # The offset lets any part inside the window take precedence.
     halvings[steps[rows] == 0] += MAX_RANK
     fewest = np.full(traces.max() + 1, 2 * MAX_RANK)
     np.minimum.at(fewest, traces[rows], halvings)
