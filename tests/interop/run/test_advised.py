@@ -1,23 +1,28 @@
 """Differential test of the instrumentations that ``zerostate run`` advises."""
 
-import os
-
 import pytest
 
 from interop.run.advised_programs import PROGRAMS
 from interop.run.environments import received_spans
+from interop.run.rabbitmq import running_broker
 from interop.run.test_bundled import CLIENT, SERVER, compare
-from kit.processes.requirements import cannot_run
 from zerostate.telemetry.program.advice import SEPARATE
 
 pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 
+@pytest.fixture(scope="module")
+def broker_url(tmp_path_factory):
+    with running_broker(tmp_path_factory.mktemp("rabbitmq")) as url:
+        yield url
+
+
 @pytest.mark.parametrize("package", sorted({*SEPARATE.values(), *PROGRAMS}))
-def test_advised_package_adds_spans_and_leaves_the_program_unchanged(package, tmp_path):
-    source, broker = PROGRAMS[package], os.environ.get("TEST_AMQP_URL", "")
-    if "AMQP_URL" in source and not broker:
-        cannot_run("rabbitmq", "TEST_AMQP_URL does not name a RabbitMQ for tests")
+def test_advised_package_adds_spans_and_leaves_the_program_unchanged(
+    package, tmp_path, request
+):
+    source = PROGRAMS[package]
+    broker = request.getfixturevalue("broker_url") if "AMQP_URL" in source else ""
     receiver = compare("advised", tmp_path, source, AMQP_URL=broker)
 
     library = package.partition("-")[0]

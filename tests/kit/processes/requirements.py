@@ -26,6 +26,8 @@ _CANDIDATES: Final = {
     "oauth2-proxy": ("oauth2-proxy",),
     "node": ("node", "nodejs"),
     "promtool": ("promtool",),
+    # Debian's command on PATH is a wrapper that switches to the user of its service.
+    "rabbitmq": ("/usr/lib/rabbitmq/bin/rabbitmq-server", "rabbitmq-server"),
 }
 
 
@@ -40,6 +42,7 @@ def require(
         "node",
         "oauth2-proxy",
         "promtool",
+        "rabbitmq",
     ],
 ) -> str:
     """Return the path of program `name`, or call `cannot_run` if it is not installed."""
@@ -67,4 +70,5 @@ def _package(name: str) -> str:
         "bwrap": "bubblewrap",
         "node": "nodejs",
         "promtool": "prometheus",
+        "rabbitmq": "rabbitmq-server",
     }.get(name, name)
