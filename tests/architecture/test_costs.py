@@ -96,6 +96,49 @@ def test_slow_tests_and_other_profiles_have_a_separate_record(
     assert (slow, other) == (slow_tests, {"test_long", "test_short"} - slow_tests)
 
 
+_TIMED_SUITE = """
+import pytest
+
+@pytest.mark.parametrize("phase_s", [19, 21])
+def test_default(phase_s): pass
+
+@pytest.mark.timeout(130)
+@pytest.mark.parametrize("phase_s", [21, 30])
+def test_marked(phase_s): pass
+
+@pytest.mark.timeout(0)
+@pytest.mark.parametrize("phase_s", [1000])
+def test_unlimited(phase_s): pass
+"""
+
+_FAKE_DURATIONS = """
+def pytest_runtest_makereport(item, call):
+    call.duration = item.callspec.params["phase_s"]
+"""
+
+
+@pytest.mark.parametrize("workers", ["1", "2"])
+def test_run_lists_the_tests_that_used_over_half_of_their_timeout(tmp_path, workers):
+    (tmp_path / "test_a.py").write_text(_TIMED_SUITE)
+    (tmp_path / "conftest.py").write_text(_FAKE_DURATIONS)
+    (tmp_path / "pytest.ini").write_text(
+        "[pytest]\ntimeout = 120\naddopts = -p kit.costs -p kit.workers -p pytest_timeout"
+    )
+    variables = {"PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+
+    output = subprocess.check_output(
+        [sys.executable, "-m", "pytest", "--workers", workers],
+        cwd=tmp_path,
+        env=os.environ | variables,
+        text=True,
+    )
+
+    assert [line for line in output.splitlines() if " s  " in line] == [
+        "90 of 130 s  test_a.py::test_marked[30]",
+        "63 of 120 s  test_a.py::test_default[21]",
+    ]
+
+
 _RULES = f"test_a.py::*clickhouse*\n!test_a.py::test_kept\n{MARKER}"
 _QUICK = {f"test_quick[{number}]": Cost(0.01) for number in range(20)}
 

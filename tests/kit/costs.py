@@ -5,23 +5,34 @@ Slow tests, and all that run with another Hypothesis profile, go to ``build/slow
 A run replaces the entries of the tests that passed or failed as expected, and retains the others. The time includes
 the subprocesses that have been waited for, and the processes passed to `watch`. It omits the
 workers of task runners, whose fork server all tests share.
+
+The summary of a run lists the tests that used over half of their timeout. They do not fail.
 """
 
 import json
 import os
 import sys
+from collections import Counter
 from collections.abc import Generator
 from pathlib import Path
 from time import process_time
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import pytest
+
+if TYPE_CHECKING:
+    from pytest_timeout import Settings
 
 RECORD: Final = Path("build/test-costs.json")
 """The record's path, relative to pytest's root directory."""
 
 SLOW_RECORD: Final = Path("build/slow-test-costs.json")
 """The record of `make test-slow`, whose times must not affect the list of expensive tests."""
+
+REPORTED_TIMEOUT_RATIO: Final = 0.5
+"""A test that uses more of its timeout would exceed it on a machine of half the speed."""
+
+_TIMEOUT_S: Final = pytest.StashKey[float]()
 
 _STAT_CPU_FIELDS: Final = slice(11, 15)
 """The user and system times of a process and its children, after the name in ``/proc/PID/stat``."""
@@ -92,12 +103,51 @@ def sample_watched() -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(_TimeoutReporter())
     # Other systems would distort the record.
     if sys.platform == "linux":
         has_profile = bool(config.getoption("hypothesis_profile", None))
         config.pluginmanager.register(
             _Recorder(config.rootpath, has_profile=has_profile)
         )
+
+
+class _TimeoutReporter:
+    """Plugin that lists the tests that came close to their timeout, which covers all three phases."""
+
+    def __init__(self) -> None:
+        self._used_s = Counter[str]()
+        self._timeouts_s: dict[str, float] = {}
+
+    @pytest.hookimpl(optionalhook=True, tryfirst=True)
+    def pytest_timeout_set_timer(self, item: pytest.Item, settings: "Settings") -> None:
+        item.stash[_TIMEOUT_S] = settings.timeout
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(
+        self, item: pytest.Item
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        report = yield
+        report.timeout_s = item.stash.get(_TIMEOUT_S, 0)
+        return report
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        # The report of a worker's crash has no timeout.
+        if timeout_s := getattr(report, "timeout_s", 0):
+            self._timeouts_s[report.nodeid] = timeout_s
+            self._used_s[report.nodeid] += report.duration
+
+    def pytest_terminal_summary(
+        self, terminalreporter: pytest.TerminalReporter
+    ) -> None:
+        lines = [
+            f"{used_s:.0f} of {self._timeouts_s[node_id]:g} s  {node_id}"
+            for node_id, used_s in self._used_s.most_common()
+            if used_s > self._timeouts_s[node_id] * REPORTED_TIMEOUT_RATIO
+        ]
+        if lines:
+            terminalreporter.section("tests that used over half of their timeout")
+            terminalreporter.line("\n".join(lines))
 
 
 class _Recorder:

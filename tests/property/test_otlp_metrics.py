@@ -176,6 +176,7 @@ def assert_levels(fleet, low, high, statistics):
 
 
 # An example takes too long for shrinking: about 2 s of CPU time with ClickHouse.
+# The timeout is for 500 examples, which only `BUDGET_S=0` runs.
 @pytest.mark.timeout(3600)
 @settings(phases=[Phase.generate], report_multiple_bugs=False)
 @given(
