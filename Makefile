@@ -81,6 +81,7 @@ BUDGET_S = 20
 
 # It collects all files, because a test can get its mark from a fixture in another file.
 test-slow: $(FULL) ## Run the slow and property tests (SEED sets the random seed, SHARD=2/6 a part)
+	@if command -v go >/dev/null; then PYTHONPATH=tests $(VENV)/bin/python -m interop.collector_program; fi
 	@seed=$(or $(SEED),$$RANDOM); echo "To reproduce: make test-slow SEED=$$seed BUDGET_S=0"; \
 	ZEROSTATE_TEST_SEED=$$seed $(VENV)/bin/pytest -m "slow or property" \
 	    $(SLOW_WORKERS) --hypothesis-profile=thorough --hypothesis-seed=$$seed \

@@ -24,17 +24,17 @@ jobs:
     timeout-minutes: 90
     steps:
       - name: Install what a fresh clone needs
-        run: >-
-          apt-get update -qq && apt-get install -y -qq
-          ca-certificates git python3-dev python3-venv iproute2 nftables postgresql redis-server
+        run: apt-get update -qq && apt-get install -y -qq ca-certificates git python3-dev python3-venv
       - uses: actions/checkout@v5
         with: { fetch-depth: 0 } # Tests run the released commits.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v6 # Debian 12 has an older one
         with: { go-version: "1.26", cache: false }
+      - uses: mamba-org/setup-micromamba@v2 # fetches MongoDB, oauth2-proxy and RabbitMQ
+        with: { init-shell: none }
       # Four consecutive seeds cover all rotated variants.
       - run: .ci/run test-slow SHARD=${{ matrix.shard }} SEED=${{ github.run_number }}
-        env: { ZEROSTATE_REQUIRE: "netns,postgresql,pypi,redis" }
+        env: { ZEROSTATE_REQUIRE: "mongod,netns,oauth2-proxy,rabbitmq" }
 
   platforms:
     strategy:
