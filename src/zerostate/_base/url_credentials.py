@@ -1,4 +1,4 @@
-"""The credentials in the URL of a stack: a proxy's user and password, and the stack's token."""
+"""The credentials in a URL: their removal for display, and the headers for a proxy's password and a stack's token."""
 
 import base64
 import re
@@ -8,13 +8,26 @@ from urllib.parse import unquote_to_bytes, urlsplit
 TOKEN_HEADER: Final = "ZeroState-Token"  # noqa: S105  # not a secret
 """Carries the token if ``Authorization`` has the password of a proxy."""
 
-_USER: Final = re.compile(r"^(\w+://)?.*@", re.DOTALL)
-"""Up to the last ``@``, because a password may have an unescaped slash."""
+_PARTS: Final = re.compile(r"([\w+.-]+://|)(.*@|)([^?]*)(.*)", re.DOTALL)
+"""The user extends to the last ``@``, because a password may have an unescaped slash."""
 
 
 def without_credentials(url: str) -> str:
     """Return a URL for display, without its user, password and query. It may be malformed."""
-    return _USER.sub(r"\1", url).partition("?")[0]
+    return _replace_credentials(url, user="", query="")
+
+
+def mask_credentials(url: str) -> str:
+    """Return a URL like `without_credentials`, but with ``***`` where something is removed."""
+    return _replace_credentials(url, user="***@", query="?***")
+
+
+def _replace_credentials(url: str, *, user: str, query: str) -> str:
+    [(scheme, own_user, address, own_query), *_] = _PARTS.findall(url)
+    if "?" in own_user:
+        # The password has a "?" or the query has an "@", so either side may be secret.
+        return scheme + user.removesuffix("@")
+    return scheme + (own_user and user) + address + (own_query and query)
 
 
 def credential_headers(url: str, token: str) -> dict[str, str]:

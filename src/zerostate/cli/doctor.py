@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, TypedDict
 from zerostate import __version__
 from zerostate._base.platform.installation import install_command
 from zerostate._base.platform.peers import require_linux
+from zerostate._base.url_credentials import mask_credentials
 from zerostate.cli.failures import EXIT_ENVIRONMENT, EXIT_OK, one_line
 from zerostate.cli.options import DEFAULT_UI_URL
 from zerostate.cli.output import print_lines
@@ -213,8 +214,6 @@ def _variable_problems(config: "EffectiveConfig") -> "list[VariableProblem]":
 
 
 def _settings(config: "EffectiveConfig", *, shows_defaults: bool) -> Iterator[str]:
-    from zerostate.telemetry.setting_values import mask_credentials  # noqa: PLC0415  # slow
-
     yield "Effective telemetry settings (source in parentheses)"
     origins = [
         origin
@@ -286,7 +285,6 @@ async def _checks(config: "EffectiveConfig", url: str | None) -> AsyncIterator[C
 
 
 def _check_endpoint(config: "EffectiveConfig") -> Check:
-    from zerostate.telemetry.setting_values import mask_credentials  # noqa: PLC0415  # slow
     from zerostate.telemetry.settings.destinations import first_hop  # noqa: PLC0415  # slow
 
     endpoint = mask_credentials(config.traces_url)

@@ -32,17 +32,6 @@ def quoted(text: str) -> str:
     return repr(text[:MAX_SHOWN_CHARS])
 
 
-def mask_credentials(url: str) -> str:
-    """Return `url` with user, password and query masked."""
-    start, separator, rest = url.rpartition("://")
-    host, slash, path = rest.partition("/")
-    if "@" in host:
-        host = f"***@{host.rpartition('@')[2]}"
-    if separator and "?" in path:
-        path = f"{path.partition('?')[0]}?***"
-    return f"{start}{separator}{host}{slash}{path}"
-
-
 def parse_spool_dir(text: str) -> Path:
     """Return `text` as a path after verifying that a spool can be opened there.
 

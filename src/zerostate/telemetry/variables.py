@@ -11,8 +11,8 @@ from typing import Final, TypeVar, final
 
 from typing_extensions import override
 
+from zerostate._base.url_credentials import mask_credentials
 from zerostate.errors import ConfigError
-from zerostate.telemetry.setting_values import mask_credentials
 
 _T = TypeVar("_T")
 
@@ -98,9 +98,9 @@ class Settings:
                 break
             except (ValueError, ConfigError) as exc:
                 unusable.append((variable, str(exc)))
-        shown = "***" if is_secret and value else mask_credentials(str(value))
+        shown = "***" if is_secret and value else _masked(str(value))
         for variable, reason in unusable:
-            used = "***" if is_secret and value else mask_credentials(show(value))
+            used = "***" if is_secret and value else _masked(show(value))
             self.ignore(variable, reason, f"using {used} instead")
         self.origins.append(SettingSource(name, shown, source))
         return value
@@ -155,3 +155,9 @@ _logged: Final[set[str]] = set()
 Under ``opentelemetry-instrument`` tracing is initialised twice, which would duplicate
 each warning.
 """
+
+
+def _masked(value: str) -> str:
+    """Mask a value that may be a URL. The ``@`` of a path and the ``?`` of a pattern remain."""
+    may_be_url = "://" in value or "@" in value.partition("/")[0]
+    return mask_credentials(value) if may_be_url else value

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final
 from urllib.parse import urlsplit
 
+from zerostate._base.url_credentials import mask_credentials
 from zerostate.errors import ConfigError
 from zerostate.telemetry.config import TelemetryConfig
 from zerostate.telemetry.export.endpoint import (
@@ -16,7 +17,6 @@ from zerostate.telemetry.export.endpoint import (
 from zerostate.telemetry.export.proxy import GRPC, parse_proxy, proxy_variable
 from zerostate.telemetry.setting_values import (
     is_http_url,
-    mask_credentials,
     parse_boolean,
     quoted,
 )
