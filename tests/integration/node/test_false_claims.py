@@ -35,10 +35,10 @@ def run_job(tmp_path, monkeypatch):
     return run
 
 
-def named_on_the_page(world):
+def named_on_the_page(world, field="unreproduced"):
     stack = stack_with(world.exported)
     job = stack.get(f"/api/zs/jobs/{world.summary['trace_id']}").json()
-    return {world.name_of(e["peerId"]) for e in job["executors"] if "unreproduced" in e}
+    return {world.name_of(e["peerId"]) for e in job["executors"] if e.get(field)}
 
 
 @pytest.mark.slow
@@ -57,6 +57,7 @@ def test_checked_job_names_every_liar_and_pays_none(run_job, seed, on_failure):
     # Until its deadline, a silent executor cannot be told from a slow one.
     assert world.named == named_on_the_page(world) == set(LIES) - {"silence"}
     assert "silence" in dict(world.executions)
+    assert named_on_the_page(world, "stragglers") == {"silence"}
     assert set(world.paid) <= set(HONEST)
     assert world.paid.total() <= (42 if on_failure else 40) * PRICE
 

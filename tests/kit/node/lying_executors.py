@@ -13,6 +13,7 @@ from opentelemetry.proto.trace.v1.trace_pb2 import TracesData
 from kit.node.fault_peers import sha256, use_virtual_time
 from kit.node.fault_schedules import FaultWorld
 from kit.node.job_network import attribute
+from kit.node.virtual_spans import time_spans_by
 from zerostate.errors import (
     DeadlineError,
     ExitCodeError,
@@ -169,9 +170,14 @@ class LyingWorld(FaultWorld):
         self.claims, self.executors = claims, dict.fromkeys(names, 1)
         self.inputs = {data.decode(): data for data in inputs}
         self.options = replace(self.options, **options)
-        self.local_claim = {}
+        self.local_claim, self._monkeypatch = {}, monkeypatch
         self.executions, self.paid = [], Counter()
         super().__init__(directory, [], monkeypatch)
+
+    def run(self):
+        with self._monkeypatch.context() as patches:
+            time_spans_by(lambda: self.clock.wall_ns(), patches)  # noqa: PLW0108  # the clock is created later
+            return super().run()
 
     def name_of(self, peer_id):
         return next(n for n, p in self.peers.items() if p.identity.peer_id == peer_id)
