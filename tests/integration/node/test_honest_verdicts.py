@@ -5,16 +5,19 @@ from dataclasses import replace
 import pytest
 import trio
 
+from kit.node.blocking_workers import block_for_workers
 from kit.node.printing_modules import PRINTS_AND_LOOPS, PRINTS_AND_TRAPS
 from kit.node.reruns import rerun
 from kit.node.task_world import IDENTITIES, open_world
 from kit.stack.recorded_task import recording_of
 from zerostate.execution.examples import sha256_module
+from zerostate.execution.session import TaskSession
 from zerostate.node.task.queue import QueueEntry
 from zerostate.semconv import attributes as attr
 from zerostate.stack.otlp import Resource
 
 ENDLESS = {"limits": {"fuel": 10**14, "wall_s": 600}}
+QUEUED_ATTEMPTS = 20
 EXECUTOR = IDENTITIES["executor"].peer_id
 
 
@@ -262,15 +265,35 @@ async def test_executor_lists_a_running_task_and_records_its_stderr(tmp_path):
 
 
 @pytest.mark.slow
-async def test_retries_of_a_queued_task_add_no_spans(tmp_path, monkeypatch):
+async def test_retries_of_a_queued_task_add_no_spans(
+    tmp_path, monkeypatch, autojump_clock
+):
     monkeypatch.setattr("zerostate.guild.joiner.BUSY_JOIN_DELAY_S", 0)
     monkeypatch.setattr("zerostate.node.task.queue.MAX_BACKOFF_S", 0.25)
+    decline, request = QueueEntry.decline, TaskSession._request
+    rejections, is_busy, may_finish = [], trio.Event(), trio.Event()
+
+    async def count_rejection(entry, error):
+        rejections.append(error)
+        if len(rejections) == QUEUED_ATTEMPTS:
+            may_finish.set()
+        await decline(entry, error)
+
+    async def occupy_worker(session, command, *arguments, **options):
+        if command == "execute":
+            is_busy.set()
+            await may_finish.wait()
+        return await request(session, command, *arguments, **options)
+
+    monkeypatch.setattr(QueueEntry, "decline", count_rejection)
+    monkeypatch.setattr(TaskSession, "_request", occupy_worker)
+    block_for_workers(monkeypatch)
     async with open_world(tmp_path) as world, trio.open_nursery() as nursery:
-        blocker = {"limits": {"fuel": 10**14, "wall_s": 6}}
-        nursery.start_soon(lambda: world.run(PRINTS_AND_LOOPS, manifest=blocker))
-        await until_recorded(world.recorders["executor"], "execution.wasm.instantiate")
+        nursery.start_soon(world.run, sha256_module())
+        await is_busy.wait()
         report = await world.run(sha256_module(), members=1)
 
+    assert len(rejections) >= QUEUED_ATTEMPTS
     recording = recording_of(world, report)
     names = [span.name for span in recording.spans()]
     assert names.count("guild.create") == 2

@@ -99,18 +99,20 @@ class VirtualRunner:
         return SimpleNamespace(output=output, receipt=sealed, stderr=b"")
 
 
+async def run_inline(function, *arguments, limiter=None, abandon_on_cancel=False):
+    """Replace `trio.to_thread.run_sync`, so that no other task runs during the call."""
+    del limiter, abandon_on_cancel
+    await trio.lowlevel.checkpoint_if_cancelled()
+    try:
+        return function(*arguments)
+    finally:
+        await trio.lowlevel.cancel_shielded_checkpoint()
+
+
 def use_virtual_time(monkeypatch):
     @asynccontextmanager
     async def open_runner(_config, identity, *, tracer, **_others):
         yield VirtualRunner(identity, tracer)
-
-    async def run_inline(function, *arguments, limiter=None, abandon_on_cancel=False):
-        del limiter, abandon_on_cancel
-        await trio.lowlevel.checkpoint_if_cancelled()
-        try:
-            return function(*arguments)
-        finally:
-            await trio.lowlevel.cancel_shielded_checkpoint()
 
     monkeypatch.setattr(app, "open_runner", open_runner)
     monkeypatch.setattr(trio.to_thread, "run_sync", run_inline)

@@ -2,6 +2,7 @@
 
 The peers are complete nodes with real workers. Only the transport, the chain and the
 clock are fakes. Links and programs get a duration, because work takes no virtual time.
+The scheduler and the jitter are seeded, so every run has the same spans at the same times.
 """
 
 import random
@@ -20,12 +21,13 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from opentelemetry.sdk.trace.sampling import ALWAYS_ON, ParentBased, TraceIdRatioBased
 
 from kit.jumping_clock import JumpingClock
+from kit.node.blocking_workers import block_for_workers
+from kit.node.virtual_spans import time_spans_by
 from kit.payment.memory_chain import Blocks, MemoryChain
 from zerostate.errors import WorkerLostError, ZeroStateError
 from zerostate.evidence.identity import Identity
 from zerostate.execution.examples import sha256_module
 from zerostate.execution.session import TaskSession
-from zerostate.execution.worker_process import WorkerProcess
 from zerostate.node import channels
 from zerostate.node.app import Layers, open_layers
 from zerostate.node.config import NodeConfig
@@ -144,13 +146,10 @@ class FaultyNetwork:
                 await self._recovered.wait()
             return await confirm(chain, *arguments, **options)
 
-        patches.setattr(sdk, "time_ns", VirtualClock().wall_ns)
+        time_spans_by(VirtualClock().wall_ns, patches)
+        block_for_workers(patches)
         patches.setattr(MemoryStream, "write", delayed_write)
         patches.setattr(TaskSession, "_request", delayed_request)
-        # Some stores use their own thread limiters, which the clock cannot see.
-        patches.setattr(trio.to_thread, "run_sync", _instant(trio.to_thread.run_sync))
-        for name in ("start", "wait_ready", "request", "kill"):
-            patches.setattr(WorkerProcess, name, _instant(getattr(WorkerProcess, name)))
         patches.setattr(MemoryChain, "confirm", delayed_confirm)
         patches.setattr(channels, "open_channels", self._open_channels)
 
@@ -166,7 +165,7 @@ class FaultyNetwork:
 
     async def _start(self, name: str) -> None:
         self._stops[name] = trio.Event()
-        await _instant(self._nursery.start)(self._run_peer, name)
+        await self._nursery.start(self._run_peer, name)
         if name in RELAYED:
             await trio.sleep(1)  # Until the relay has granted a reservation.
         if "alice" in self._layers:
@@ -228,29 +227,21 @@ def record_faults(
 ) -> tuple[list[sdk.ReadableSpan], list[Fault]]:
     """Inject each (kind, target) in turn; return all peers' spans and the faults."""
 
-    async def play():
-        with pytest.MonkeyPatch.context() as patches:
-            async with trio.open_nursery() as nursery:
-                network = FaultyNetwork(directory, nursery)
-                network.patch(patches)
-                injected = await network.play(faults)
+    async def play(patches):
+        async with trio.open_nursery() as nursery:
+            network = FaultyNetwork(directory, nursery)
+            network.patch(patches)
+            injected = await network.play(faults)
         return network.spans, injected
 
-    return trio.run(play, clock=JumpingClock())
-
-
-def _instant(function):
-    """Make `JumpingClock` wait for `function`, as it does for a thread."""
-
-    async def call(*arguments, **options):
-        limiter, borrower = trio.to_thread.current_default_thread_limiter(), object()
-        limiter.acquire_on_behalf_of_nowait(borrower)
-        try:
-            return await function(*arguments, **options)
-        finally:
-            limiter.release_on_behalf_of(borrower)
-
-    return call
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True)
+        patches.setattr(trio._core._run, "_r", random.Random(1))
+        # Jitter and the SDK's ids, which decide the sampling.
+        seeded = random.Random(1)
+        for name in ("getrandbits", "uniform"):
+            patches.setattr(random, name, getattr(seeded, name))
+        return trio.run(play, patches, clock=JumpingClock())
 
 
 async def _ignore_progress(stage: str, text: str, data: object = None) -> None:
