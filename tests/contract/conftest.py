@@ -152,7 +152,10 @@ def with_store(request, tmp_path):
 
 @pytest.fixture(autouse=True)
 def _long_deadlines(monkeypatch):
-    """Keep busy cores from making a result partial. Tests of deadlines set their own."""
+    """Keep busy cores from making a result partial. Tests of deadlines set their own.
+
+    `benchmarks.stack.search_deadlines` measures how much of these deadlines the searches need.
+    """
     for name in (
         "comparison.operation_changes._CLASSIFICATION_TIMEOUT_S",
         "error_groups.search.SEARCH_TIMEOUT_S",
