@@ -23,7 +23,8 @@ def mask_credentials(url: str) -> str:
 
 
 def _replace_credentials(url: str, *, user: str, query: str) -> str:
-    [(scheme, own_user, address, own_query), *_] = _PARTS.findall(url)
+    parts: tuple[str, ...] = _PARTS.findall(url)[0]
+    scheme, own_user, address, own_query = parts
     if "?" in own_user:
         # The password has a "?" or the query has an "@", so either side may be secret.
         return scheme + user.removesuffix("@")
