@@ -147,6 +147,10 @@ class Alerting:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.availability.run())
             tasks.create_task(self.sender.run())
+            # A rule may block on the very store whose failure this check reports.
+            tasks.create_task(
+                PERIODIC.repeat("stack_check", self._check_stack, POLL_INTERVAL_S)
+            )
             for name, topic in TOPICS.items():
                 check = partial(self._check_news, name)
                 wakeup = self.news and self.news.incidents.evaluator.data.subscribe()
@@ -157,6 +161,7 @@ class Alerting:
     async def evaluate_due(self) -> float:
         """Do the periodic work once, except delivery; return the seconds until it is due."""
         delay_s = await self._evaluate_rules()
+        await self._check_stack()
         for name in TOPICS:
             with suppress(ZeroStateError):  # `evaluations` has the error.
                 await self._check_news(name)
@@ -183,7 +188,6 @@ class Alerting:
     async def _evaluate_rules(self) -> float:
         await self.reload(self.watched.look)
         await self.unrouted.drop_obsolete()
-        await self._check_stack()
         for group in self.watched.rules.groups:
             # Align to the interval, so that evaluations are evenly spaced.
             due_ns = self._clock.wall_ns() // group.interval_ns * group.interval_ns
