@@ -129,6 +129,8 @@ class ChangeFeed:
         self._uncounted_deletions: set[int] = set()
         """The minutes whose log records could not be counted during a deletion."""
         self._log_failure = ""
+        self._unapplied: set[int] = set()
+        """The minutes of the arrivals that failed polls have taken from the journal."""
         self._unexplained: set[int] = set()
         """The minutes whose loss of spans the last poll counted, perhaps before its event."""
         self.state = FeedState({}, {}, FIRST_SEQUENCE, 0)
@@ -161,10 +163,12 @@ class ChangeFeed:
             # A poll that fails has taken events from the journals, so the next one counts.
             was_journaled, self._is_journaled = self._is_journaled, False
             events = await asyncio.to_thread(self._take_events)
+            self._unapplied.update(events[0].arrived if events else ())
             await self._update(
                 events if was_journaled else None, follows_deletion=follows_deletion
             )
             self._is_journaled = True
+            self._unapplied.clear()
             if follows_deletion and self._uncounted_deletions:
                 raise UncountedLogsError(self._log_failure)
             return self.state
@@ -215,6 +219,8 @@ class ChangeFeed:
         if events:
             await self._apply_journals(draft, *events, is_deleting=is_deleting)
         else:
+            draft.mark(self._unapplied, "arrived")
+            draft.arrivals_s |= {n: n * 60 for n in self._unapplied}
             await self._compare_counts(draft, now_s, is_deleting=is_deleting)
             # A minute may have gained as many records as it lost. If every poll assumed so,
             # the consumers for which a deletion waits might never catch up.

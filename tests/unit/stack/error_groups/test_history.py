@@ -17,6 +17,7 @@ from zerostate.stack.error_groups import history as error_history
 from zerostate.stack.error_groups.table import ErrorTable
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
+from zerostate.stack.store.context.cancellation import StoreOverloadedError
 
 __all__ = ["with_stack"]
 
@@ -413,5 +414,47 @@ def test_search_of_past_slots_is_followed_by_upkeep(with_stack, monkeypatch):
         await stack.store.write(batch(of_service("shop", span(9, 1, error=True))))
         await history.advance()
         assert tidy.call_count == 1
+
+    with_stack(scenario)
+
+
+def _request(trace, start_s, status_code):
+    attributes = (
+        ("http.request.method", "GET"),
+        ("http.response.status_code", status_code),
+    )
+    served = span(
+        trace,
+        1,
+        "GET /",
+        start_ms=start_s * 1000,
+        kind=SpanKind.SERVER,
+        attributes=attributes,
+    )
+    return batch(of_service("shop", served))
+
+
+def test_unmarked_failure_is_found_although_a_failed_poll_took_its_event(with_stack):
+    async def scenario(stack):
+        history, samples = stack.triage.history, stack.store.reader.samples
+        minute_counts = samples.minute_counts
+
+        async def count_after_a_write():
+            await stack.store.write(_request(3, 10, 500))
+            return await minute_counts()
+
+        stack.clock.advance(55)
+        await stack.store.write(_request(1, 0, 200))
+        await history.advance()
+        await stack.store.write(_request(2, 50, 200))
+        for count in (
+            count_after_a_write,
+            Mock(side_effect=StoreOverloadedError("busy")),
+        ):
+            samples.minute_counts = count
+            await history.advance()
+        samples.minute_counts = minute_counts
+        stack.clock.advance(600)
+        assert len(await stack.groups()) == 1
 
     with_stack(scenario)
