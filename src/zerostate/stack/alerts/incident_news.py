@@ -48,7 +48,8 @@ _UPDATE_LEADS: Final = {"worsened": "Much worse", "revised": "Revised cause"}
 _DETAILS: Final = ("errors", "affected")
 """The annotations that need spans, and are therefore updated only for a notification."""
 
-_ERRORS_TIMEOUT_S: Final = 5
+_DETAIL_TIMEOUT_S: Final = 5
+"""How long a notification waits for each of them."""
 
 _OLD_SILENCE_S: Final = 3_600
 
@@ -151,9 +152,7 @@ class IncidentNews:
             for each, chart in results.incidents
             if each.id in wanted
         ]
-        bodies = {
-            e["id"]: e for e in self._finder.encode(found, check.now_ns / NS_PER_S)
-        }
+        bodies = {each["id"]: each for each in self._finder.encode(found)}
         # A service that stopped long before the stack started may be gone for good.
         retired = {
             each.id
@@ -240,8 +239,9 @@ class IncidentNews:
     ) -> Alert:
         counted = incident.copy()
         # An incident is reported even if its users cannot be counted.
-        with suppress(ZeroStateError):
-            await self._finder.add_affected([counted])
+        with suppress(ZeroStateError, TimeoutError):
+            async with asyncio.timeout(_DETAIL_TIMEOUT_S):
+                await self._finder.add_affected([counted])
         # An earlier count may have been exact, and would now be too low.
         text = {k: v for k, v in alert.annotations.items() if k != "affected"}
         if "affected" in counted:
@@ -255,7 +255,7 @@ class IncidentNews:
     ) -> Alert:
         # An incident is reported even if its errors cannot be searched.
         with suppress(ZeroStateError, TimeoutError):
-            async with asyncio.timeout(_ERRORS_TIMEOUT_S):
+            async with asyncio.timeout(_DETAIL_TIMEOUT_S):
                 lines = await explained_errors(
                     incident,
                     self._finder.overlapping(incident),

@@ -86,6 +86,6 @@ def metric_lines(evaluator: Evaluator, *, is_open: bool) -> Iterator[str]:
 
 
 def _count_ongoing(evaluator: Evaluator) -> int:
-    now_s = evaluator.data.clock.wall_ns() / NS_PER_S
+    now_s = evaluator.as_of_s()
     statuses = [incident.status(now_s) for incident, _ in evaluator.results.incidents]
     return statuses.count(Status.ONGOING)

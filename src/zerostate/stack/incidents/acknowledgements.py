@@ -26,9 +26,13 @@ class Acknowledgements:
         clock: Clock,
         resolve: Callable[[str], Incident | None],
         record: Callable[[str], IncidentRecord | None],
+        as_of_s: Callable[[], float],
     ) -> None:
-        """`resolve` and `record` return the incident to which an id leads, and its lifecycle."""
-        self._record = record
+        """`resolve` and `record` return the incident to which an id leads, and its lifecycle.
+
+        `as_of_s` returns the time up to which they are known.
+        """
+        self._record, self._as_of_s = record, as_of_s
         self._store, self._clock, self._resolve = store, clock, resolve
 
     def active(self) -> dict[str, Acknowledgement]:
@@ -60,8 +64,8 @@ class Acknowledgements:
 
     def _current_id(self, key: str, entry: TriageEntry) -> str:
         """Return the id of an entry's incident, or '' if that has ended, recurred or escalated since."""
-        incident, now_s = self._resolve(key), self._clock.wall_ns() / NS_PER_S
-        if incident is None or incident.status(now_s) not in OPEN:
+        incident = self._resolve(key)
+        if incident is None or incident.status(self._as_of_s()) not in OPEN:
             return ""
         escalation = (record := self._record(key)) and record.last(Kind.ESCALATED)
         since_s = max(incident.periods_s[-1][0], escalation.at_s if escalation else 0)

@@ -10,7 +10,7 @@ from typing import Final, final
 
 from typing_extensions import override
 
-from zerostate.errors import StoreUnavailableError, ZeroStateError
+from zerostate.errors import QueryDeadlineError, StoreUnavailableError, ZeroStateError
 from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.derived.consumer import Consumer
 from zerostate.stack.derived.data import DerivedData
@@ -49,7 +49,7 @@ _log: Final = logging.getLogger(__name__)
 
 
 class _State:
-    """The evaluator's in-memory copy of the incident database, which is reloaded after any error but a timeout."""
+    """The evaluator's in-memory copy of the incident database, which is reloaded after any error but a slow read."""
 
     def __init__(
         self, database: Database, sources: Sources, problems: Problems, offer: Offer
@@ -62,7 +62,7 @@ class _State:
         self.upkeep_s = -math.inf
         self.needs_scrub = False
         self.was_interrupted = False
-        """Whether a round has timed out, perhaps before the tracker had seen its changes."""
+        """Whether a slow read has ended a round, perhaps before the tracker had seen its changes."""
 
     def eraser(self) -> TextEraser:
         changes = self.changes.values()
@@ -137,6 +137,13 @@ class Evaluator(Consumer):
             )
         await asyncio.to_thread(self.data.database.scrub)
 
+    def as_of_s(self) -> float:
+        """Return the time that counts as the present for `results`.
+
+        By the clock, a slow or failing evaluation would seem to show that spans have stopped.
+        """
+        return min(self.results.as_of_s, self.data.now_s())
+
     def outage(self) -> str:
         """Return why no round has succeeded for minutes, or an empty string."""
         silent_s = (self.data.clock.monotonic_ns() - self._evaluated_ns) / NS_PER_S
@@ -179,13 +186,12 @@ class Evaluator(Consumer):
                 # Others may have found the same damage in the meantime.
                 self.data.damage = None
                 await self._evaluate(now_s)
-        except SLOW_READ_ERRORS:
-            # Without the minutes in memory, the next round would have to read even more.
-            if self._state:
+        except (QueryDeadlineError, StoreUnavailableError) as error:
+            if self._state and isinstance(error, SLOW_READ_ERRORS):
+                # Without the minutes in memory, the next round would have to read even more.
                 self._state.was_interrupted = True
-            raise
-        except StoreUnavailableError:
-            self._state = None
+            else:
+                self._state = None
             if not self.health.rounds:
                 with suppress(ZeroStateError), self.data.reporting_damage():
                     await self._show_stored(now_s)

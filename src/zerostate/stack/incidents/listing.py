@@ -70,6 +70,7 @@ class IncidentListing:
             evaluator.data.clock,
             lambda key: found[0] if (found := self._resolve(key)) else None,
             self.record,
+            evaluator.as_of_s,
         )
 
     async def incidents(
@@ -98,7 +99,7 @@ class IncidentListing:
         return body
 
     async def _is_idle(self, body: schemas.Incidents, times: tuple[int, int]) -> bool:
-        (first_s, end_s), now_s = (each / NS_PER_S for each in times), self._now_s()
+        (first_s, end_s), now_s = (each / NS_PER_S for each in times), self._as_of_s()
         presence = self.evaluator.data.presence
         return (
             self._reader is not None
@@ -115,16 +116,16 @@ class IncidentListing:
         """Return an incident, or None if the id is invalid or the incident has expired."""
         if found := await self._find(incident_id, waits=waits):
             incident = found[0]
-            [body] = self.encode([found], self._now_s())
+            [body] = self.encode([found])
         elif (record := self.record(incident_id)) and (episode := record.last_seen):
             incident = Incident([episode], [], id=record.id)
-            body = self._json(incident, episode.chart, self._now_s())
+            body = self._json(incident, episode.chart, self._as_of_s())
             body["status"] = "withdrawn"
         else:
             return None
         if with_traces and body["operations"]:
             if await self._has_spans(incident):
-                add_traces(body, incident, self._now_s())
+                add_traces(body, incident, self.evaluator.data.now_s())
             else:
                 body["spansExpired"] = True
         return body
@@ -137,7 +138,8 @@ class IncidentListing:
         for body in bodies:
             if not (found := self._resolve(body["id"])):
                 continue
-            end_s = found[0].end_s if body["endTimeUnixNano"] else self._now_s()
+            now_s = self.evaluator.data.now_s()
+            end_s = found[0].end_s if body["endTimeUnixNano"] else now_s
             if affected := await users.read(found[0], end_s):
                 body["affected"] = affected
                 brief = body["brief"]
@@ -156,7 +158,7 @@ class IncidentListing:
         """Return the logs and metrics that changed with an incident, or None like `incident`."""
         if (found := await self._find(incident_id, waits=waits)) is None:
             return None
-        now_s, (incident, _) = self._now_s(), found
+        now_s, (incident, _) = self._as_of_s(), found
         body = self._json(*found, now_s)
         first_s = incident.start_s - period_ns(body) / NS_PER_S
         others = [
@@ -196,7 +198,7 @@ class IncidentListing:
 
     async def unusual_stops(self) -> dict[str, Stopped]:
         """Return the environments without requests for long enough to notify, unless an incident does."""
-        data, now_s = self.evaluator.data, self._now_s()
+        data, now_s = self.evaluator.data, self._as_of_s()
         # While the stack was down, exporters may have kept their spans.
         if data.started_s > now_s - NO_DATA_S:
             return {}
@@ -227,7 +229,7 @@ class IncidentListing:
 
     def overlapping(self, incident: schemas.Incident) -> list[schemas.Incident]:
         """Return the other incidents that overlap `incident` in time, as of the last evaluation."""
-        now_s = self._now_s()
+        now_s = self._as_of_s()
         start_s = int(incident["startTimeUnixNano"]) / NS_PER_S
         end_ns = incident["endTimeUnixNano"]
         end_s = int(end_ns) / NS_PER_S if end_ns else now_s
@@ -239,10 +241,8 @@ class IncidentListing:
             and (other.end_s >= start_s or other.status(now_s) is Status.ONGOING)
         ]
 
-    def encode(
-        self, found: Sequence[tuple[Incident, Chart]], now_s: float
-    ) -> list[schemas.Incident]:
-        active = self._acknowledgements.active()
+    def encode(self, found: Sequence[tuple[Incident, Chart]]) -> list[schemas.Incident]:
+        active, now_s = self._acknowledgements.active(), self._as_of_s()
         bodies = [self._json(*each, now_s) for each in found]
         for body in bodies:
             if body["id"] in active:
@@ -256,7 +256,7 @@ class IncidentListing:
     async def _find_open(self, incident_id: str) -> Incident | None:
         if (found := await self._find(incident_id)) is None:
             return None
-        if found[0].status(self._now_s()) not in OPEN:
+        if found[0].status(self._as_of_s()) not in OPEN:
             raise InvalidQueryError(f"incident {incident_id} has already ended")
         return found[0]
 
@@ -295,8 +295,8 @@ class IncidentListing:
         record = self.record(incident_id)
         return {each for each in ids if record and self.record(each) is record}
 
-    def _now_s(self) -> float:
-        return self.evaluator.data.clock.wall_ns() / NS_PER_S
+    def _as_of_s(self) -> float:
+        return self.evaluator.as_of_s()
 
     def _body(
         self,
@@ -306,7 +306,7 @@ class IncidentListing:
         *,
         is_current: bool,
     ) -> schemas.Incidents:
-        (first_s, end_s), now_s = (each / NS_PER_S for each in times), self._now_s()
+        (first_s, end_s), now_s = (each / NS_PER_S for each in times), self._as_of_s()
         results, problem = self.evaluator.results, self.evaluator.health.problem
         found = [
             (incident, chart)
@@ -385,7 +385,7 @@ class IncidentListing:
                 blind, results.early_spans if end_s > now_s - MAX_IDLE_S else 0
             )
         notice = notice or self.evaluator.namesakes.notice(service, environment, now_s)
-        bodies = self.encode(found[:MAX_INCIDENTS], now_s)
+        bodies = self.encode(found[:MAX_INCIDENTS])
         holds = [held_change_json(*each, now_s) for each in _one_per_symptom(held)]
         holds = [
             each

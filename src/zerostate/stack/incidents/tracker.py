@@ -1,6 +1,7 @@
 """The steps from changes to results: holds, explanations, and the lifecycle of incidents."""
 
 import asyncio
+import math
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -35,6 +36,7 @@ class Results:
         accounted: The keys of the changes that belong to an incident or have a hold.
         early_spans: The spans that are dated in the future.
         problems: The parts of the evaluation that have recently failed.
+        as_of_s: When the round began. Later spans may not have been read.
     """
 
     incidents: Sequence[tuple[Incident, Chart]] = ()
@@ -44,6 +46,7 @@ class Results:
     accounted: Collection[str] = ()
     early_spans: int = 0
     problems: Sequence[str] = ()
+    as_of_s: float = math.inf
 
 
 @final
@@ -161,7 +164,9 @@ class IncidentTracker:
         self._save(lifecycle.records)
         charts = (chart for _, chart in results.incidents)
         incidents = list(zip(named, charts, strict=True))
-        self.results = replace(results, incidents=incidents, records=lifecycle.records)
+        self.results = replace(
+            results, incidents=incidents, records=lifecycle.records, as_of_s=now_s
+        )
 
     def _save(self, records: dict[str, IncidentRecord]) -> None:
         self._database.update_records("incidents", dict(self.results.records), records)

@@ -41,3 +41,18 @@ def test_quiet_nights_excuse_only_the_night(tmp_path, hours, idle_s, count):
 @pytest.mark.parametrize(("idle_s", "count"), [(1_500, 0), (1_700, 1)])
 def test_rare_requests_allow_a_longer_gap(tmp_path, idle_s, count):
     _assert_notified(tmp_path, range(0, 6_000, 300), idle_s, count)
+
+
+def test_stop_is_notified_only_once_a_round_has_seen_it(tmp_path):
+    async def scenario(stack):
+        spans = Recording({"deployment.environment.name": "production"})
+        await stack.store.write(spans.serve("web GET", range(0, 1_200, 5)).batch())
+        await stack.tick(1_200)
+        stack.analyses.data.is_scheduled = True
+        await stack.tick(200)
+        assert stack.alerts() == []
+        await stack.analyses.evaluator.advance()
+        await stack.tick(0)
+        assert [each["labels"]["id"][:7] for each in stack.alerts()] == ["no-data"]
+
+    _run(tmp_path, _INCIDENTS, scenario)

@@ -7,6 +7,8 @@ import pytest
 from kit.stack.notifier import WEBHOOK, notifier
 from kit.stack.traffic import during, traffic
 from zerostate.errors import QueryDeadlineError
+from zerostate.stack.alerts import alerting
+from zerostate.stack.app.incident_health import health_fields
 from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.store.context.cancellation import StoreOverloadedError
 
@@ -90,11 +92,12 @@ def test_detection_continues_without_unreadable_minutes(tmp_path, fault, expecte
     _run(tmp_path, scenario)
 
 
+@pytest.mark.parametrize("error", [QueryDeadlineError, StoreOverloadedError])
 def test_change_is_notified_once_although_its_explanation_times_out(
-    tmp_path, monkeypatch
+    tmp_path, monkeypatch, error
 ):
     async def time_out(*_):
-        raise QueryDeadlineError("query timed out")
+        raise error("query timed out")
 
     async def scenario(stack):
         with monkeypatch.context() as patch:
@@ -135,5 +138,61 @@ def test_failing_store_sends_only_its_own_alert(tmp_path):
         _time_out(stack, lambda *_: True)
         await _play(stack, _healthy, 500)
         assert _received(stack) == [("firing", "ZeroStateStorageFailing")]
+
+    _run(tmp_path, scenario)
+
+
+def test_incident_stays_ongoing_while_its_spans_cannot_be_read(tmp_path):
+    async def scenario(stack):
+        await _play(stack, _SLOWDOWN, 520)
+        _time_out(stack, lambda *_: True)
+        await _play(stack, _SLOWDOWN, 900)
+        times = 0, stack.clock.wall_ns()
+        body = await stack.listing.incidents(times, waits=False)
+        assert body["state"] == "failed"
+        assert [each["status"] for each in body["incidents"]] == ["ongoing"]
+        assert health_fields(stack.analyses.evaluator)["ongoingIncidents"] == 1
+
+    _run(tmp_path, scenario)
+
+
+def test_failing_store_is_notified_while_a_rule_waits_for_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(alerting, "POLL_INTERVAL_S", 0)
+    is_queued = asyncio.Event()
+
+    def summary_after_five_seconds(stack):
+        def summary(_problem, _directory):
+            stack.clock.now_s += 5
+            return "the database does not answer"
+
+        return summary
+
+    async def scenario(stack):
+        monkeypatch.setattr(
+            alerting, "storage_summary", summary_after_five_seconds(stack)
+        )
+        monkeypatch.setattr(stack.alerting, "_evaluate_rules", asyncio.Event().wait)
+        monkeypatch.setattr(stack.alerting.sender, "wake", is_queued.set)
+        running = asyncio.create_task(stack.alerting.run())
+        async with asyncio.timeout(30):
+            await is_queued.wait()
+        running.cancel()
+        await asyncio.wait([running])
+        [queued] = stack.alerting.state_store.notifications.values()
+        assert queued.labels["alertname"] == "ZeroStateStorageFailing"
+
+    _run(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("error", [QueryDeadlineError, StoreOverloadedError])
+def test_stored_incident_is_listed_after_a_restart_with_slow_reads(tmp_path, error):
+    async def scenario(stack):
+        await _play(stack, _SLOWDOWN, 520)
+        [(incident, _)] = stack.analyses.evaluator.results.incidents
+        stack.restart()
+        _time_out(stack, lambda *_: True, error)
+        await _play(stack, _SLOWDOWN, 540)
+        body = await stack.listing.incidents((0, stack.clock.wall_ns()), waits=False)
+        assert [each["id"] for each in body["incidents"]] == [incident.id]
 
     _run(tmp_path, scenario)
