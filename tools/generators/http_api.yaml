@@ -82,7 +82,7 @@ parameters:
   deletion_id: the `id` of a deletion
   query.namespaces: "`true` returns colliding service names as `namespace/name`"
   tag: attribute name
-  maxAge: accepts a [shared response](#shared-responses) of up to this age, such as `5s`; at most `60s`
+  maxAge: accepts a [shared response](#shared-responses) of up to this age, such as `5s`; at most `60s`. With `wait=false`, a busy stack may return one of up to a minute
   wait: "`false` returns the [stored results](#shared-responses) at once"
   separateHealthChecks: "`true` moves [health checks](requests.md#health-checks) from the figures of a service to `healthChecks`"
   affected: "`true` adds the [users and tenants](requests.md#affected-users) that an incident affected, from its spans"
