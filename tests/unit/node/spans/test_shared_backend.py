@@ -99,6 +99,26 @@ async def test_backends_are_compared_once_per_connection(autojump_clock):
         assert await run_task(scene, "task-3") == (1, 1)
 
 
+async def test_pending_decision_compares_again_after_a_reconnection(
+    monkeypatch, autojump_clock
+):
+    async with open_scene(sharing="all", backends=SHARED) as scene:
+        await run_task(scene)
+        await trio.sleep(comparison.MAX_OFFSET_AGE_S)
+        is_back = trio.Event()
+        monkeypatch.setattr(scene.bob.node, "wait_here", lambda _: is_back.wait())
+        await scene.start_task("task-2")
+
+        await scene.alice.node.disconnect(scene.bob.node.peer_id)
+        await wait_all_tasks_blocked()
+        scene.alice.backend.name = "another"
+        await scene.alice.node.connect(scene.bob.node.addresses[0])
+        is_back.set()
+        await wait_all_tasks_blocked()
+
+        assert scene.bob.returns.stats()["spans.backend.separate"] == 1
+
+
 async def test_comparisons_are_limited_per_peer_and_in_total(
     monkeypatch, autojump_clock
 ):

@@ -118,7 +118,7 @@ def test_queued_query_is_rejected_without_running(monkeypatch):
     with ThreadPoolExecutor(1) as threads:
         threads.submit(release.wait)
         try:
-            with pytest.raises(StoreUnavailableError, match="waited"):
+            with pytest.raises(cancellation.StoreOverloadedError, match="waited"):
                 asyncio.run(
                     cancellation.run_in_thread(threads, lambda: calls.append(1))
                 )

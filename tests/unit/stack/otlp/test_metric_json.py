@@ -39,6 +39,23 @@ def test_broken_text_and_common_variants_are_accepted():
     )
 
 
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"asInt": "0"},
+        {"asDouble": 0.5},
+        {"asDouble": 0.5, "flags": 1},
+        {"asDouble": 0.5, "exemplars": [{"asInt": "1"}]},
+        {"asDouble": 0.5, "attributes": [{"key": "a", "value": {"intValue": "1"}}]},
+    ],
+)
+def test_number_point_keeps_all_its_fields(fields):
+    text = metric_json("gauge", [point(0, 1) | fields])
+
+    expected = ParseDict(json.loads(text), MetricsData())
+    assert MetricsData.FromString(metrics_from_json(text)) == expected
+
+
 @pytest.mark.parametrize("fields", [{"asInt": "x"}, {"asInt": 2**63}, {"exemplars": 1}])
 def test_error_names_the_field(fields):
     with pytest.raises(OtlpDecodeError, match=next(iter(fields))):

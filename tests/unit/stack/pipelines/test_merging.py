@@ -38,6 +38,15 @@ def test_distinct_series_and_times_stay_apart():
     assert merge_points(batch) == (batch, 0)
 
 
+@pytest.mark.parametrize("other", [{"resource": {"host.name": "b"}}, {"name": "other"}])
+def test_points_of_distinct_resources_and_metrics_stay_apart(other):
+    first = metric_request("counter", [point(0, 1, 1)])
+    second = metric_request("counter", [point(0, 1, 2)], **other)
+    batch, _ = MetricBatch.decode(first + second)
+
+    assert merge_points(batch) == (batch, 0)
+
+
 def test_histograms_are_added():
     common = {"explicitBounds": [100]}
     [total], _ = merge(

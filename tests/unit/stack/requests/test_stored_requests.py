@@ -346,6 +346,23 @@ def test_view_leaves_a_busy_open_minute_to_the_rounds(
     asyncio.run(run())
 
 
+def test_unread_minute_is_estimated_from_the_previous_one(monkeypatch):
+    spans = Recording().serve("api GET /", (0, 1, 60, 61, 62, 63), facts=http(404))
+
+    async def run():
+        async with watched(spans.batch(end_s=30)) as stack:
+            await _settle(stack)
+            await stack.store.write(spans.batch(first_s=30))
+            monkeypatch.setattr(counters, "_MAX_AWAITED_SPANS", 0)
+            figures = await stack.analyses.requests.figures(
+                _QUERY, View.ENDPOINT, waits=True
+            )
+            assert not figures.is_complete
+            assert outcomes_of(figures.measure(figures.services).rows).rejected == 6
+
+    asyncio.run(run())
+
+
 def test_view_measures_no_charges():
     spans = Recording().serve("api GET /", [0], facts=http(404))
 

@@ -2,15 +2,18 @@
 
 import asyncio
 from contextlib import aclosing
+from threading import Event, get_ident
 
 import pyarrow.parquet as pq
 import pytest
+from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData
 
 from kit.stack.metrics import metric_request, point
 from zerostate.stack.otlp.metric_points import decode_points
 from zerostate.stack.store import DurableStore
 from zerostate.stack.store.metrics import series
 from zerostate.stack.store.metrics import store as metric_store
+from zerostate.stack.store.metrics.admission import Admission
 from zerostate.stack.store.metrics.series import with_series
 
 
@@ -42,6 +45,32 @@ def test_equal_values_of_different_types_are_different_series():
     texts = {e.series_id: e.attributes_text for e in _identified("gauge", points)}
 
     assert list(texts.values()) == ['{"a":1}', '{"a":1.0}', '{"a":true}']
+
+
+@pytest.mark.parametrize(
+    ("group", "scope", "is_same_series"),
+    [
+        ({"resource": {"attributes": [{"key": "a"}]}}, {}, False),
+        ({"schema_url": "https://example.com/1"}, {}, True),
+        ({}, {"scope": {"name": "other"}}, False),
+        ({}, {"scope": {"version": "2"}}, False),
+        ({}, {"scope": {"attributes": [{"key": "a"}]}}, False),
+        ({}, {"schema_url": "https://example.com/1"}, True),
+    ],
+)
+def test_cached_source_depends_on_every_field(group, scope, is_same_series):
+    def identified(group, scope):
+        metrics = [{"name": "m", "gauge": {"data_points": [{"as_int": 1}]}}]
+        groups = [group | {"scope_metrics": [scope | {"metrics": metrics}]}]
+        body = MetricsData(resource_metrics=groups).SerializeToString()
+        [found] = with_series(decode_points(body))
+        return found.series_id, (found.source.resource_text, found.source.scope_text)
+
+    plain_id, plain_texts = identified({}, {})
+    series_id, texts = identified(group, scope)
+
+    assert texts != plain_texts
+    assert (series_id == plain_id) is is_same_series
 
 
 def test_exemplars_do_not_enter_the_caches():
@@ -91,3 +120,30 @@ def test_replay_and_a_full_queue_store_the_same_rows(tmp_path, monkeypatch):
     assert _stored_rows(tmp_path / "replayed", restarts=True) == rows
     monkeypatch.setattr(metric_store, "_MAX_DECODED_BYTES", 0)
     assert _stored_rows(tmp_path / "queued") == rows
+
+
+def test_small_request_is_admitted_in_a_thread_only_during_a_large_one(
+    tmp_path, monkeypatch
+):
+    small = metric_request("gauge", [point(0, 1, 1)])
+    large = metric_request("gauge", [point(0, 1, 1), point(0, 2, 1)])
+    monkeypatch.setattr(metric_store, "_INLINE_BYTES", len(small))
+    admit, release, is_inline, loop_thread = Admission.admit, Event(), [], get_ident()
+
+    def admit_small_first(admission, body):
+        if body == large:
+            release.wait()
+        else:
+            is_inline.append(get_ident() == loop_thread)
+            release.set()
+        return admit(admission, body)
+
+    monkeypatch.setattr(Admission, "admit", admit_small_first)
+
+    async def run():
+        async with aclosing(DurableStore.open(tmp_path)) as store:
+            await asyncio.gather(*map(store.metrics.write_protobuf, (large, small)))
+            await store.metrics.write_protobuf(small)
+
+    asyncio.run(run())
+    assert is_inline == [False, True]

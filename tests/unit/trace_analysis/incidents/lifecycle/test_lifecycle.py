@@ -89,6 +89,7 @@ _RECORDS = {
     "confirmed": _WAITED,
     "open": _after(Kind.OPENED, 100) | {"due": Kind.WITHDRAWN},
     "closed lately": _after(Kind.CLOSED, _NOW_S - 20) | _WAITED,
+    "closed before its end": _after(Kind.CLOSED, _NOW_S - 310) | _WAITED,
     "closed long ago": _after(Kind.CLOSED, 100) | _WAITED,
 }
 
@@ -111,6 +112,7 @@ _RECORDS = {
         ("closed lately", "ongoing", [("opened", _NOW_S)], None),
         ("closed lately", "settling", [], None),
         ("closed lately", "over", [], None),
+        ("closed before its end", "over", [], None),
         ("closed long ago", "settling", [("opened", _NOW_S)], None),
         (
             "closed long ago",
