@@ -30,6 +30,7 @@ from zerostate.stack.incidents.tracker import IncidentTracker, Results
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store.context.cancellation import SLOW_READ_ERRORS
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
+from zerostate.stack.store.context.urgent_reads import urgent_reads
 from zerostate.trace_analysis.incidents.detector.progress import with_acceptance
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.detector.replay import Replay
@@ -178,14 +179,8 @@ class Evaluator(Consumer):
     async def _run_round(self) -> None:
         now_s = self.data.now_s()
         try:
-            try:
-                await self._evaluate(now_s)
-            except DamagedError as error:
-                _log.warning("%s; rebuilding it from the stored telemetry", error)
-                await self.data.feed.rebuild(self._rebuild)
-                # Others may have found the same damage in the meantime.
-                self.data.damage = None
-                await self._evaluate(now_s)
+            with urgent_reads():
+                await self._evaluate_with_repair(now_s)
         except (QueryDeadlineError, StoreUnavailableError) as error:
             if self._state and isinstance(error, SLOW_READ_ERRORS):
                 # Without the minutes in memory, the next round would have to read even more.
@@ -200,6 +195,16 @@ class Evaluator(Consumer):
             self._state = None
             raise
         self._evaluated_ns = self.data.clock.monotonic_ns()
+
+    async def _evaluate_with_repair(self, now_s: float) -> None:
+        try:
+            await self._evaluate(now_s)
+        except DamagedError as error:
+            _log.warning("%s; rebuilding it from the stored telemetry", error)
+            await self.data.feed.rebuild(self._rebuild)
+            # Others may have found the same damage in the meantime.
+            self.data.damage = None
+            await self._evaluate(now_s)
 
     async def _show_stored(self, now_s: float) -> None:
         """List the stored incidents although no round succeeds, as on a full disk."""

@@ -41,6 +41,9 @@ _REVISION: Final = 5
 _REACH_MINUTES: Final = 2 + MAX_REQUEST_S // 60
 """The spans of a request start within this many minutes after its own."""
 
+_MAX_REFRESH_S: Final = 20
+"""After this time, even live minutes wait, so that a slow store delays detection by one read."""
+
 Offer: TypeAlias = Callable[[Sequence[int], Reading, FeedState], None]
 """Receives the minutes that have been read, so that no other consumer reads them again."""
 
@@ -188,7 +191,7 @@ class Summariser:
             QueryDeadlineError: Not even the first batch could be read.
             StoreOverloadedError: Likewise.
         """
-        has_changed, deadline_s = False, math.inf
+        has_changed, deadline_s = False, monotonic() + _MAX_REFRESH_S
         try:
             while (due := self._due(now_s)) and monotonic() < deadline_s:
                 whole = self.reader.next_batch(due, self.counts)

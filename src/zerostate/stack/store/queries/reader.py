@@ -11,6 +11,7 @@ from zerostate.stack.store.aggregates.call_metrics import CallMetrics
 from zerostate.stack.store.aggregates.partial_minutes import merged_metrics
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, OperationMetrics
 from zerostate.stack.store.context.cancellation import run_in_thread
+from zerostate.stack.store.context.urgent_reads import is_urgent
 from zerostate.stack.store.model.outlines import SpanLabels, SpanOutline
 from zerostate.stack.store.model.records import (
     Dependency,
@@ -62,6 +63,7 @@ class SqlReader:
         self._threads = ThreadPoolExecutor(
             _QUERY_THREADS, thread_name_prefix="zerostate-query"
         )
+        self._urgent_thread = ThreadPoolExecutor(1, "zerostate-urgent-query")
         self.analysis = SqlAnalysis(self._run)
         self.samples = samples(self._run)
 
@@ -179,11 +181,13 @@ class SqlReader:
         self.analysis.generation += 1
 
     def close(self) -> None:
-        """Wait for queries in flight, then shut down the thread pool."""
+        """Wait for queries in flight, then shut down their threads."""
         self._is_closed = True
         self._threads.shutdown()
+        self._urgent_thread.shutdown()
 
     async def _run(self, query: Callable[[BackendSnapshot], _Result]) -> _Result:
         if self._is_closed:
             raise StoreUnavailableError("the store is closed")
-        return await run_in_thread(self._threads, lambda: self._runner.run(query))
+        threads = self._urgent_thread if is_urgent() else self._threads
+        return await run_in_thread(threads, lambda: self._runner.run(query))

@@ -17,6 +17,7 @@ from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.window_sample import (
     id_columns,
 )
+from zerostate.stack.store.context.urgent_reads import URGENT_TIMEOUT_S, is_urgent
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.queries.backend import (
     SPANS,
@@ -122,8 +123,9 @@ class SqlSamples(ABC):
     ) -> Spans: ...
 
     async def _query(self, query: Callable[[BackendSnapshot], _Result]) -> _Result:
+        timeout_s = URGENT_TIMEOUT_S if is_urgent() else DEFAULT_TIMEOUT_S
         result: _Result = await self._run(
-            lambda each: query(each.with_deadline(monotonic() + DEFAULT_TIMEOUT_S))
+            lambda each: query(each.with_deadline(monotonic() + timeout_s))
         )
         return result
 
