@@ -81,3 +81,42 @@ def test_cache_and_reasoning_tokens_are_parts_of_totals():
         tokens_text(total[1:], ", ")
         == "1,800 input (1,600 cache read, 60 cache write), 100 output (40 reasoning)"
     )
+
+
+@pytest.mark.parametrize(
+    ("part", "expected"),
+    [
+        ("Hi", ("", "Hi")),
+        ({"text": "Hi"}, ("", "Hi")),
+        ({"type": "reasoning", "content": "Hm"}, ("reasoning", "Hm")),
+        ({"type": "blob", "name": "é"}, ("blob", '{"type":"blob","name":"é"}')),
+        ({"type": "tool_call"}, ("Tool call", "")),
+        ({"type": "tool_call_response", "name": "a", "response": [1, 2]}, ("Tool result: a", "[1,2]")),
+        ({"type": "tool_call_response", "result": "7"}, ("Tool result", "7")),
+    ],
+)  # fmt: skip
+def test_part_is_labelled_by_its_type(part, expected):
+    messages = [{"role": "user", "parts": [part]}]
+
+    inputs, _ = exchange_of([Record({"gen_ai.input.messages": messages})])
+
+    assert inputs == [("user", (expected,))]
+
+
+def test_instructions_precede_the_input_if_there_is_any():
+    instructions = Record({"gen_ai.system_instructions": "Be brief"})
+
+    assert exchange_of([instructions, Record(LISTS)])[0] == [
+        ("system", (("", "Be brief"),)),
+        ("user", (("", "Hi"),)),
+    ]
+    assert exchange_of([instructions]) == ([], [])
+
+
+@pytest.mark.parametrize("role", ["system", "user", "assistant", "tool"])
+def test_event_name_gives_the_default_role(role):
+    name = f"gen_ai.{role}.message"
+
+    inputs, _ = exchange_of([Record({}, name, "Hi"), Record({}, name)])
+
+    assert inputs == [(role, (("", "Hi"),)), (role, ())]
