@@ -5,13 +5,14 @@ import dataclasses
 import pytest
 
 from zerostate.errors import EnvelopeError, EvidenceError
-from zerostate.evidence.envelope import seal
+from zerostate.evidence.envelope import seal, unseal
 from zerostate.evidence.identity import Identity
 from zerostate.evidence.receipt import (
     DOMAIN,
     MAX_RECEIPT_BYTES,
     PAYLOAD_TYPE,
     Receipt,
+    decode_unverified_receipt,
     open_receipt,
     receipt_sha256,
     seal_receipt,
@@ -142,6 +143,64 @@ def test_size_fields_are_optional_and_appended():
     )
     assert open_receipt(seal_receipt(EXECUTOR, with_sizes)) == with_sizes
     assert open_receipt(seal_receipt(EXECUTOR, RECEIPT)).input_bytes is None
+
+
+@pytest.mark.parametrize(
+    "field",
+    [
+        *("fuel_used", "memory_peak_bytes", "cpu_time_ns", "wall_time_ns"),
+        *("started_unix_ns", "ended_unix_ns", "price", "input_bytes", "output_bytes"),
+    ],
+)
+def test_integers_range_from_zero_to_the_largest_signed_64_bit_value(field):
+    for value in (0, 2**63 - 1):
+        receipt = dataclasses.replace(RECEIPT, **{field: value})
+        assert open_receipt(seal_receipt(EXECUTOR, receipt)) == receipt
+    for value in (-1, 2**63):
+        with pytest.raises(ValueError, match=field):
+            dataclasses.replace(RECEIPT, **{field: value})
+
+
+@pytest.mark.parametrize(
+    ("field", "last", "beyond"),
+    [
+        ("exit_code", -(2**31), -(2**31) - 1),
+        ("exit_code", 2**31 - 1, 2**31),
+        ("engine_version", "x" * 64, "x" * 65),
+        ("trap", "x" * 64, "x" * 65),
+    ],
+)
+def test_field_is_accepted_up_to_its_limit(field, last, beyond):
+    receipt = dataclasses.replace(RECEIPT, **{field: last})
+
+    assert open_receipt(seal_receipt(EXECUTOR, receipt)) == receipt
+    with pytest.raises(ValueError, match=field):
+        dataclasses.replace(RECEIPT, **{field: beyond})
+
+
+@pytest.mark.parametrize("read", [open_receipt, decode_unverified_receipt])
+def test_size_limit_is_inclusive(read):
+    with pytest.raises(EnvelopeError):
+        read(bytes(4096))
+    with pytest.raises(EvidenceError, match="exceeds the limit"):
+        read(bytes(4097))
+
+
+def test_forged_receipt_can_be_decoded_for_display():
+    payload = receipt_payload(RECEIPT)
+    forged = seal(REQUESTER, domain=DOMAIN, payload_type=PAYLOAD_TYPE, payload=payload)
+
+    assert decode_unverified_receipt(forged) == RECEIPT
+
+
+def test_envelope_has_the_domain_and_type_that_other_peers_expect():
+    envelope = unseal(
+        seal_receipt(EXECUTOR, RECEIPT),
+        domain="zerostate-receipt",
+        payload_type=b"/zerostate/receipt/1",
+    )
+
+    assert envelope.author == EXECUTOR.peer_id
 
 
 def receipt_payload(receipt):

@@ -117,3 +117,24 @@ def test_modified_statement_is_rejected(position):
 def test_oversized_statement_is_rejected():
     with pytest.raises(EvidenceError, match="exceeds the limit of 512"):
         open_witness(b"\0" * (MAX_STATEMENT_BYTES + 1), receipt=SEALED)
+
+
+def test_statement_at_the_size_limit_is_parsed():
+    with pytest.raises(EnvelopeError):
+        open_witness(bytes(MAX_STATEMENT_BYTES), receipt=SEALED)
+
+
+def test_latest_representable_time_is_accepted():
+    statement = seal_witness(WITNESS, SEALED, seen_unix_ns=2**63 - 1)
+
+    assert open_witness(statement, receipt=SEALED).seen_unix_ns == 2**63 - 1
+
+
+def test_envelope_has_the_domain_and_type_that_other_peers_expect():
+    envelope = unseal(
+        STATEMENT,
+        domain="zerostate-receipt-witness",
+        payload_type=b"/zerostate/receipt-witness/1",
+    )
+
+    assert envelope.author == WITNESS.peer_id

@@ -204,3 +204,15 @@ def test_invalid_envelope_raises():
         check_receipt(bytes(sealed), manifest=MANIFEST)
     with pytest.raises((EnvelopeError, EvidenceError)):
         check_receipt(b"", manifest=MANIFEST)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"ended_unix_ns": RECEIPT.started_unix_ns},
+        {"memory_peak_bytes": 1 << 20},
+        {"fuel_used": 5_000_000_000, "price": 35},
+    ],
+)
+def test_value_at_its_limit_is_consistent(fields):
+    assert check(changed(**fields)).is_proven
