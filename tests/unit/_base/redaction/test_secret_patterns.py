@@ -30,7 +30,7 @@ def random_text(length):
 SAMPLES = {
     "private_key": [f"«{PEM.format('BEGIN')}\na\n{PEM.format('END')}» b"],
     "header": ["authorization:«b c»", "cookie:«b c»"],
-    "jwt": [f"a.«eyJ{'a' * 8}.bbbb.c»"],
+    "jwt": [f"«eyJ{'a' * 8}.bbbb.c»"],
     "aws_key": [f"«A{kind}IA{'Z' * 16}»" for kind in "KS"],
     "github_token": [f"«{p}_{'z' * 20}»" for p in ("ghp", "ghr", "github_pat")],
     "service_token": [

@@ -120,3 +120,9 @@ def test_event_name_gives_the_default_role(role):
     inputs, _ = exchange_of([Record({}, name, "Hi"), Record({}, name)])
 
     assert inputs == [(role, (("", "Hi"),)), (role, ())]
+
+
+def test_output_that_repeats_an_earlier_one_is_not_counted():
+    exchange = [("user", ())], [("assistant", ())]
+
+    assert list(repeated_counts([exchange, exchange])) == [0, 1]

@@ -25,3 +25,8 @@ def test_route_of_a_monitor_is_a_health_check(route):
 )
 def test_route_of_a_resource_is_no_health_check(route):
     assert not is_health_check(f"GET {route}")
+
+
+def test_only_a_parameter_before_the_probe_makes_it_a_resource():
+    assert is_health_check("/health/disk/{name}")
+    assert not is_health_check("/{tenant}/health")

@@ -161,3 +161,16 @@ def test_peer_facts_are_read_only_in_scopes_of_the_network():
 
     assert shape.network == PeerFacts("B", "busy", "sum", "0", "idle", "bob", "2")
     assert Shape.of("work", Kind.INTERNAL, attributes).network is None
+
+
+def test_server_that_marks_an_overload_as_an_error_has_failed():
+    throttled = {"rpc.grpc.status_code": 8}
+
+    assert Shape.of("work", Kind.SERVER, throttled).rejection == "gRPC status 8"
+    assert Shape.of("work", Kind.SERVER, throttled, "").rejection == ""
+
+
+def test_role_may_depend_on_the_name():
+    shape = Shape.of("await result", Kind.INTERNAL, {}, scope="ariadne")
+
+    assert shape.role is Role.RESOLVER_BODY

@@ -54,3 +54,9 @@ def test_record_above_the_size_limit_is_corrupt(monkeypatch):
     monkeypatch.setattr(wal_v1, "MAX_PAYLOAD_BYTES", 2)
 
     assert read_log(HEADER + C + B, "log").payloads == [b"bb"]
+
+
+def test_record_whose_length_exceeds_the_file_is_torn():
+    overlong = B[:8] + b"\3" + B[9:]
+
+    assert read_log(HEADER + overlong, "log").payloads == []

@@ -4,6 +4,7 @@ import errno
 import os
 import struct
 import zlib
+from io import FileIO
 
 import pytest
 
@@ -253,3 +254,52 @@ def test_erasure_leaves_the_space_of_a_new_file(catalog, log):
     log.erase(0)
 
     assert size_bytes(catalog) == 500
+
+
+def test_frame_inside_a_later_body_is_no_entry(catalog):
+    put(catalog, 1, frame(1, b"a", frame(9, b"b")))
+
+    assert [log_id for log_id, _ in read_log(find_log_files(catalog), 0)] == [1, 2]
+
+
+def test_newest_file_has_no_limit_on_its_ids(catalog):
+    put(catalog, 2**63, frame(2**63, b"a"))
+
+    assert list(read_log(find_log_files(catalog), 0)) == [(2**63, b"a")]
+
+
+def test_commit_that_fits_a_recycled_file_does_not_extend_it(catalog, log):
+    log.append([bytes(72)])
+    log.discard(1)
+
+    log.append([bytes(472)])
+
+    assert size_bytes(catalog) == 500
+
+
+def limit_files(monkeypatch, max_bytes):
+    """Make the disk full at `max_bytes` per file, and make truncation fail."""
+
+    class LimitedFile(FileIO):
+        def write(self, data):
+            if self.tell() >= max_bytes:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            return super().write(data[: max_bytes - self.tell()])
+
+        truncate = fail
+
+    monkeypatch.setattr(log_files, "FileIO", LimitedFile)
+
+
+def test_commit_succeeds_if_only_the_allocation_does_not_fit(log, monkeypatch):
+    limit_files(monkeypatch, 100)
+
+    assert log.append([bytes(72)]) == range(1, 2)
+
+
+def test_commit_that_does_not_fit_reports_the_first_error(log, monkeypatch):
+    limit_files(monkeypatch, 99)
+
+    with pytest.raises(OSError, match="No space left"):
+        log.append([bytes(72)])
+    assert log.last_id == 0

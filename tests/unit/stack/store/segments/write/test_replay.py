@@ -1,12 +1,21 @@
 """The replay of the write-ahead log, and the detection of a catalog that is behind."""
 
+import shutil
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
-from kit.stack.stores import numbers, one, with_store
+from kit.stack.stores import FOUR_SPAN_SEGMENTS, numbers, one, with_store, write
+from zerostate.errors import StoreCorruptError
+from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write import recovery
 from zerostate.stack.store.segments.write.catalog import Catalog
+from zerostate.stack.store.segments.write.manifest import write_acknowledged
+from zerostate.stack.store.segments.write.repair import REPAIRED
+from zerostate.stack.store.segments.write.signal import SPANS
+
+SEGMENT = str(SegmentFiles(Path()).path(1))
 
 
 def test_undecodable_requests_are_counted_and_skipped(tmp_path, caplog):
@@ -51,3 +60,77 @@ def test_catalog_is_behind_only_if_it_lacks_an_acknowledged_request(tmp_path):
 
         assert not recovery.is_behind(catalog, None, 2)
         assert recovery.is_behind(catalog, None, 3)
+
+
+def open_catalog(directory, *, read_only):
+    return closing(recovery.open_catalog(directory, SPANS, None, read_only=read_only))
+
+
+@pytest.fixture
+def sealed(tmp_path):
+    """A directory with a segment, and a copy of its catalog from before the seal."""
+
+    async def seal(store):
+        await store.tidy()
+
+    data = tmp_path / "data"
+    with_store(data, write(1, 2, 3, 4))
+    shutil.copy(data / "catalog.db", tmp_path / "older.db")
+    with_store(data, seal, FOUR_SPAN_SEGMENTS)
+    return data
+
+
+def test_reader_rejects_a_catalog_that_is_older_than_the_manifest(sealed):
+    shutil.copy(sealed.with_name("older.db"), sealed / "catalog.db")
+
+    with pytest.raises(StoreCorruptError, match="is older than the other files"):
+        open_catalog(sealed, read_only=True)
+
+
+def test_reader_rejects_a_catalog_that_lacks_an_acknowledged_request(tmp_path):
+    with closing(Catalog(tmp_path / "catalog.db")) as catalog:
+        catalog.append([b"a"])
+    write_acknowledged(tmp_path, 2)
+
+    with pytest.raises(StoreCorruptError, match="its log is incomplete"):
+        open_catalog(tmp_path, read_only=True)
+
+
+def test_reader_uses_a_repaired_catalog_that_is_not_installed_yet(sealed):
+    (sealed / "catalog.db").rename(sealed / REPAIRED)
+
+    with open_catalog(sealed, read_only=True) as catalog:
+        assert len(catalog.segments()) == 1
+    assert not (sealed / "catalog.db").exists()
+
+
+@pytest.mark.parametrize("evidence", [SEGMENT, "MANIFEST", "ACKNOWLEDGED"])
+def test_missing_catalog_is_not_created_over_any_sign_of_data(
+    sealed, tmp_path, evidence
+):
+    rest = tmp_path / "rest"
+    (rest / evidence).parent.mkdir(parents=True)
+    (sealed / evidence).rename(rest / evidence)
+
+    with pytest.raises(StoreCorruptError, match="has held data"):
+        open_catalog(rest, read_only=False)
+    assert not (rest / "catalog.db").exists()
+
+
+def test_repair_at_startup_logs_the_loss_as_an_error(sealed, caplog):
+    write_acknowledged(sealed, 5)
+
+    with open_catalog(sealed, read_only=False):
+        errors = [r.getMessage() for r in caplog.records if r.levelname == "ERROR"]
+
+    assert len(errors) == 1
+    assert "lost 1 acknowledged request" in errors[0]
+
+
+def test_truncated_segment_is_marked_as_damaged_at_startup(sealed):
+    SegmentFiles(sealed).path(1).write_bytes(b"")
+
+    async def damaged_files(store):
+        return store.counters.damaged_files
+
+    assert with_store(sealed, damaged_files) == 1
