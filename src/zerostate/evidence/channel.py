@@ -43,7 +43,6 @@ from zerostate.evidence.channel_update import (
 )
 from zerostate.evidence.ethereum import (
     EthAddress,
-    RecoveredSignature,
     address_bytes,
     address_from_bytes,
     keccak256,
@@ -337,14 +336,13 @@ def verify_cosigned(data: bytes) -> ChannelStateEvidence:
 
 def _check_signer(
     role: str, digest: bytes, signature: bytes, address: EthAddress
-) -> RecoveredSignature:
+) -> None:
     try:
         recovered = recover(digest, signature)
     except SignatureError as exc:
         raise EvidenceError(f"the {role}'s signature is invalid: {exc}") from exc
     if recovered.signer != address:
         raise EvidenceError(f"the {role} ({address}) did not sign this state")
-    return recovered
 
 
 def _decode_other_payments(message: pb.SignedState) -> tuple[TaskPayment, ...]:
