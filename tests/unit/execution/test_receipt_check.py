@@ -216,3 +216,13 @@ def test_invalid_envelope_raises():
 )
 def test_value_at_its_limit_is_consistent(fields):
     assert check(changed(**fields)).is_proven
+
+
+def test_invalid_manifest_does_not_hide_other_problems():
+    sealed = seal_manifest(EXECUTOR, TERMS)
+
+    result = check(
+        changed(manifest_sha256=sha256(sealed), exit_code=1), manifest=sealed
+    )
+
+    assert [p.partition(":")[0] for p in result.problems] == ["exit_code", "manifest"]

@@ -178,3 +178,12 @@ async def test_write_without_the_required_update_is_a_programming_error(ledger):
         await ledger.mark_rejected(PAID)
     with pytest.raises(ValueError, match="is not open"):
         ledger.agreed(new_channel(TERMS))
+
+
+async def test_row_of_a_restored_channel_stays_unsynced(ledger):
+    rows = []
+    ledger.on_saved = lambda _, row: rows.append(row)
+
+    await ledger.save_channel(replace(PAID, unsynced=True), Role.PAYER)
+
+    assert [row.unsynced for row in rows] == [True]

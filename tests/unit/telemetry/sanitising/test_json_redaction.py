@@ -43,6 +43,7 @@ def assert_masks(marked, **options):
         '{"secret":{"type":"object","properties":{"token":«"{X1"»}}}',
         *(f'{{"/token":{{"{name}":"a"}}}}' for name in OPERATIONS.split()),
         "{" + '"/token":{' + ",".join(f'"{n}":"a"' for n in OPERATIONS.split()) + "}}",
+        '{"secret":{"type":"object","properties":{"pwd":{"default":"a"}}}}',
         '{"token":{"get":«"a"»}}',
         '{"/token":{"get":«"a"»,"b":«"c"»}}',
         '{"/token":«"a"»}',

@@ -101,6 +101,7 @@ def test_reader_uses_a_repaired_catalog_that_is_not_installed_yet(sealed):
 
     with open_catalog(sealed, read_only=True) as catalog:
         assert len(catalog.segments()) == 1
+        assert catalog.read_only
     assert not (sealed / "catalog.db").exists()
 
 
@@ -134,3 +135,15 @@ def test_truncated_segment_is_marked_as_damaged_at_startup(sealed):
         return store.counters.damaged_files
 
     assert with_store(sealed, damaged_files) == 1
+
+
+def test_sealing_replayed_requests_leaves_none_in_the_log(tmp_path):
+    async def seal(store):
+        await store.tidy()
+        return store.counters.replayed_spans
+
+    with_store(tmp_path, write(1, 2, 3, 4))
+
+    assert with_store(tmp_path, seal, FOUR_SPAN_SEGMENTS) == 4
+    with open_catalog(tmp_path, read_only=True) as catalog:
+        assert list(catalog.logged()) == []
