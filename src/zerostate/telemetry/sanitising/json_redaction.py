@@ -66,6 +66,8 @@ def redact_json(
     ranges = sorted(matches, reverse=True)
     parts, copied = [], 0
     secret_key, secret_end, schema_end = "", 0, 0
+    # Within a secret's value, a key may make smaller numbers secret than the outer one does.
+    inner_key, inner_start = "", -1
     for token in _TOKEN.finditer(text):
         raw, start = token[1] or token[0], token.start()
         end = start + len(raw)
@@ -77,9 +79,12 @@ def redact_json(
             is_masked = (
                 _is_crossed(ranges, start, end)
                 or (start < secret_end and _is_secret(secret_key, raw, content))
+                or (start == inner_start and _is_secret(inner_key, raw, content))
                 or (start < text_end and raw[0] == '"' and not is_placeholder(content))
             )
-        elif start >= secret_end and is_secret_key(content):
+        elif start < secret_end and is_secret_key(content):
+            inner_key, inner_start = content, token.end()
+        elif is_secret_key(content):
             is_container = text[token.end()] in "{["
             if start >= schema_end or not is_container:
                 value, value_end = DECODER.raw_decode(text, token.end())

@@ -36,6 +36,7 @@ def assert_masks(marked, **options):
         '["a",{"secret":«"b"»},"c"]',
         '{"secret" : {"a":[«"b"»,«1»,"",0.5,null]},"c":"d"}',
         '{"token":999,"a_token":«1000»}',
+        '{"token":{"password":«123»,"count":123}}',
         '{"\\u0070wd":«"a"»}',
         f'{{"secret":0.{"1" * 62},"token":«0.{"1" * 63}»}}',
         '{"secret":{"type":"object","properties":{"pwd":{"title":"b"}}},"pwd":[«"c"»]}',
