@@ -122,7 +122,7 @@ class StoredExplanations:
         self._arrivals: object = None
         self._earlier_arrivals: object = None
         self._awaits_signals = False
-        self._has_timed_out = False
+        self._skips_reads = False
         self._unread_s: list[tuple[int, int]] = []
         self._deadline_s = math.inf
         self._deferred: set[int] = set()
@@ -190,7 +190,9 @@ class StoredExplanations:
             self._sources.arrivals(),
         )
         self._awaits_signals, self._deadline_s = False, math.inf
-        self._deferred, self._has_timed_out, self._unread_s = set(), False, []
+        self._deferred, self._unread_s = set(), []
+        # Further reads of a slow store would delay the notification by minutes.
+        self._skips_reads = self._summariser.is_outpaced
         found, explained = dict[str, Change](), dict[str, _Explained]()
         episodes, latest, incidents = list[Episode](), list[Episode](), list[Incident]()
         by_stage = defaultdict(list)
@@ -370,7 +372,7 @@ class StoredExplanations:
             first_s < other_end_s and other_first_s < end_s
             for other_first_s, other_end_s in self._unread_s
         )
-        self._has_timed_out = True
+        self._skips_reads = True
         episodes = old.episodes if old else []
         episodes = episodes or ([] if is_covered else unexplained)
         if episodes:
@@ -434,8 +436,8 @@ class StoredExplanations:
             return [] if query.healthy_s else list(
                 map(episode_without_spans, query.changes)
             ), True
-        if self._has_timed_out:
-            raise QueryDeadlineError("an earlier read of this round timed out")
+        if self._skips_reads:
+            raise QueryDeadlineError("an earlier read of this round was too slow")
         (first_s, end_s), reader = query.window_s, self._summariser.reader
         parts = await reader.window(first_s, end_s, counts, now_s)
         if query.healthy_s:

@@ -57,6 +57,7 @@ class Summariser:
     Attributes:
         counts: The spans of each minute, as last reported by the store.
         cursor: The sequence number up to which the changes of the feed are marked.
+        is_outpaced: Whether the store was so slow that the last `refresh` ran out of time.
     """
 
     def __init__(
@@ -86,6 +87,7 @@ class Summariser:
         reports later, which then change nothing and would never be evaluated."""
         self._reweighted: set[int] = set()
         """The pending minutes whose spans are unchanged, but have another inferred weight."""
+        self.is_outpaced = False
         self._due_spans = 0
         self._max_minutes = sys.maxsize
         """The limit of a batch since the last timeout. It doubles after each quick read."""
@@ -191,7 +193,8 @@ class Summariser:
             QueryDeadlineError: Not even the first batch could be read.
             StoreOverloadedError: Likewise.
         """
-        has_changed, deadline_s = False, monotonic() + _MAX_REFRESH_S
+        has_changed = False
+        deadline_s = slow_s = monotonic() + _MAX_REFRESH_S
         try:
             while (due := self._due(now_s)) and monotonic() < deadline_s:
                 whole = self.reader.next_batch(due, self.counts)
@@ -211,7 +214,7 @@ class Summariser:
         with self._problems.isolate("the summary of log records"):
             has_changed |= await self._refresh_logs(now_s)
         has_changed |= await self._refresh_running(now_s)
-        self._due(now_s)
+        self.is_outpaced = bool(self._due(now_s)) and monotonic() >= slow_s
         return has_changed
 
     async def _summarise(self, batch: Sequence[int], now_s: float) -> None:

@@ -1,6 +1,7 @@
 """Incidents are notified although reads of the store time out."""
 
 import asyncio
+import threading
 
 import pytest
 
@@ -9,8 +10,11 @@ from kit.stack.traffic import during, traffic
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.alerts import alerting
 from zerostate.stack.app.incident_health import health_fields
+from zerostate.stack.derived import span_reader
 from zerostate.stack.derived.span_reader import SpanReader
+from zerostate.stack.incidents import summariser
 from zerostate.stack.store.context.cancellation import StoreOverloadedError
+from zerostate.stack.store.queries.reader import _QUERY_THREADS
 
 _INCIDENTS = f"{WEBHOOK}notify: [incidents]"
 _SLOWDOWN = during(400, 10**6, query=800)
@@ -194,5 +198,70 @@ def test_stored_incident_is_listed_after_a_restart_with_slow_reads(tmp_path, err
         await _play(stack, _SLOWDOWN, 540)
         body = await stack.listing.incidents((0, stack.clock.wall_ns()), waits=False)
         assert [each["id"] for each in body["incidents"]] == [incident.id]
+
+    _run(tmp_path, scenario)
+
+
+def test_incident_is_notified_while_views_hold_all_query_threads(tmp_path):
+    release = threading.Event()
+
+    async def scenario(stack):
+        await _play(stack, _SLOWDOWN, 380)
+        reader = stack.store.reader
+        views = [
+            asyncio.create_task(reader._run(lambda _: release.wait()))
+            for _ in range(_QUERY_THREADS)
+        ]
+        try:
+            for first_s in range(380, 520, 20):
+                spans = traffic(
+                    _SLOWDOWN, first_s=first_s, length_s=first_s + 20, rate=1
+                )
+                await stack.store.write(spans)
+                stack.clock.now_s += 20
+                await stack.analyses.evaluator.advance()
+                assert not stack.analyses.evaluator.is_behind
+        finally:
+            release.set()
+            await asyncio.gather(*views)
+        await stack.tick(0)
+        assert _received(stack) == [("firing", "ZeroStateIncident")]
+
+    _run(tmp_path, scenario)
+
+
+def test_slow_read_of_the_newest_minute_defers_the_others(tmp_path, monkeypatch):
+    monkeypatch.setattr(summariser, "monotonic", lambda: 25 * len(reads))
+    monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 1)
+    reads = []
+
+    async def scenario(stack):
+        await stack.store.write(traffic(_healthy, length_s=180, rate=1))
+        stack.clock.now_s = 180
+        _time_out(stack, lambda first_s, _: reads.append(first_s))
+        await stack.analyses.evaluator.advance()
+        assert len(reads) == 1
+        assert reads[0] > 100
+        assert stack.analyses.evaluator.backlog
+
+    _run(tmp_path, scenario)
+
+
+def test_slow_store_is_not_read_again_to_explain_a_change(tmp_path, monkeypatch):
+    reads = []
+
+    async def scenario(stack):
+        await _play(stack, _SLOWDOWN, 380)
+        monkeypatch.setattr(summariser, "monotonic", lambda: 25 * len(reads))
+        monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 1)
+        _time_out(stack, lambda first_s, _: reads.append(first_s))
+        for first_s in range(380, 620, 80):
+            spans = traffic(_SLOWDOWN, first_s=first_s, length_s=first_s + 80, rate=1)
+            await stack.store.write(spans)
+            stack.clock.now_s += 80
+            await stack.analyses.evaluator.advance()
+            await stack.tick(0)
+        assert len(reads) == 3
+        assert _received(stack) == [("firing", "ZeroStateIncident")]
 
     _run(tmp_path, scenario)
