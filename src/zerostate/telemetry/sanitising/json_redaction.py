@@ -79,14 +79,16 @@ def redact_json(
             is_masked = (
                 _is_crossed(ranges, start, end)
                 or (start < secret_end and _is_secret(secret_key, raw, content))
-                or (start == inner_start and _is_secret(inner_key, raw, content))
+                or (
+                    start == inner_start < secret_end
+                    and _is_secret(inner_key, raw, content)
+                )
                 or (start < text_end and raw[0] == '"' and not is_placeholder(content))
             )
-        elif start < secret_end and is_secret_key(content):
-            inner_key, inner_start = content, token.end()
         elif is_secret_key(content):
+            inner_key, inner_start = content, token.end()
             is_container = text[token.end()] in "{["
-            if start >= schema_end or not is_container:
+            if start >= secret_end and (start >= schema_end or not is_container):
                 value, value_end = DECODER.raw_decode(text, token.end())
                 # In OpenAPI, "/token" is the path of an operation.
                 is_route = content.startswith("/") and isinstance(value, dict)

@@ -243,9 +243,11 @@ def _error_class(error: Exception) -> type[StoreUnavailableError]:
 
 def _network_error(error: Exception) -> OSError | None:
     cause: BaseException | None = error
-    while cause and not isinstance(cause, OSError):
+    while cause:
+        if isinstance(cause, OSError):
+            return cause
         cause = cause.__cause__ or cause.__context__
-    return cause
+    return None
 
 
 def _reason(error: Exception) -> str:
