@@ -67,7 +67,7 @@ def redact_json(
     parts, copied = [], 0
     secret_key, secret_end, schema_end = "", 0, 0
     # Within a secret's value, a key may make smaller numbers secret than the outer one does.
-    inner_key, inner_start = "", -1
+    inner_key = ""
     for token in _TOKEN.finditer(text):
         raw, start = token[1] or token[0], token.start()
         end = start + len(raw)
@@ -79,14 +79,11 @@ def redact_json(
             is_masked = (
                 _is_crossed(ranges, start, end)
                 or (start < secret_end and _is_secret(secret_key, raw, content))
-                or (
-                    start == inner_start < secret_end
-                    and _is_secret(inner_key, raw, content)
-                )
+                or (start < secret_end and _is_secret(inner_key, raw, content))
                 or (start < text_end and raw[0] == '"' and not is_placeholder(content))
             )
         elif is_secret_key(content):
-            inner_key, inner_start = content, token.end()
+            inner_key = content
             is_container = text[token.end()] in "{["
             if start >= secret_end and (start >= schema_end or not is_container):
                 value, value_end = DECODER.raw_decode(text, token.end())
