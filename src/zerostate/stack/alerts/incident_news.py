@@ -48,8 +48,10 @@ _UPDATE_LEADS: Final = {"worsened": "Much worse", "revised": "Revised cause"}
 _DETAILS: Final = ("errors", "affected")
 """The annotations that need spans, and are therefore updated only for a notification."""
 
-_DETAIL_TIMEOUT_S: Final = 5
-"""How long a notification waits for each of them."""
+_ERRORS_TIMEOUT_S: Final = 5
+
+_AFFECTED_TIMEOUT_S: Final = 10
+"""Longer than the search for users, which returns a partial count at its own deadline."""
 
 _OLD_SILENCE_S: Final = 3_600
 
@@ -240,7 +242,7 @@ class IncidentNews:
         counted = incident.copy()
         # An incident is reported even if its users cannot be counted.
         with suppress(ZeroStateError, TimeoutError):
-            async with asyncio.timeout(_DETAIL_TIMEOUT_S):
+            async with asyncio.timeout(_AFFECTED_TIMEOUT_S):
                 await self._finder.add_affected([counted])
         # An earlier count may have been exact, and would now be too low.
         text = {k: v for k, v in alert.annotations.items() if k != "affected"}
@@ -255,7 +257,7 @@ class IncidentNews:
     ) -> Alert:
         # An incident is reported even if its errors cannot be searched.
         with suppress(ZeroStateError, TimeoutError):
-            async with asyncio.timeout(_DETAIL_TIMEOUT_S):
+            async with asyncio.timeout(_ERRORS_TIMEOUT_S):
                 lines = await explained_errors(
                     incident,
                     self._finder.overlapping(incident),

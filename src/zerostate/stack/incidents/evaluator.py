@@ -145,6 +145,11 @@ class Evaluator(Consumer):
         """
         return min(self.results.as_of_s, self.data.now_s())
 
+    def has_unread_spans(self, first_s: float, last_s: float) -> bool:
+        """Return whether a range has spans that rounds have left for later."""
+        state = self._state
+        return state is not None and state.summariser.is_pending(first_s, last_s)
+
     def outage(self) -> str:
         """Return why no round has succeeded for minutes, or an empty string."""
         silent_s = (self.data.clock.monotonic_ns() - self._evaluated_ns) / NS_PER_S
@@ -215,7 +220,10 @@ class Evaluator(Consumer):
             accepted = accepted_times_s(self.data.sources.triage)
             changes = [with_acceptance(e, accepted) for e in state.changes.values()]
             await state.tracker.update(changes, now_s, has_changed=True)
-        self.results = state.tracker.results
+        stored_s = (each.stored_s for each in state.summariser.archive.minutes.values())
+        self.results = replace(
+            state.tracker.results, as_of_s=max(stored_s, default=now_s)
+        )
 
     async def _load(self, database: Database) -> _State:
         return await asyncio.to_thread(

@@ -57,6 +57,9 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 _LATEST: Final = "+latest"
 """The suffix of the key under which the last minutes of a cluster are stored."""
 
+_SIMULTANEOUS_S: Final = 120
+"""Without their spans, changes that start this close together are taken for one fault."""
+
 _SECONDARY: Final = (Signal.REQUEST, Signal.UNFINISHED, Signal.LOG)
 
 
@@ -123,7 +126,7 @@ class StoredExplanations:
         self._earlier_arrivals: object = None
         self._awaits_signals = False
         self._skips_reads = False
-        self._unread_s: list[tuple[int, int]] = []
+        self._unread: list[Change] = []
         self._deadline_s = math.inf
         self._deferred: set[int] = set()
         self.backlog = 0
@@ -190,7 +193,7 @@ class StoredExplanations:
             self._sources.arrivals(),
         )
         self._awaits_signals, self._deadline_s = False, math.inf
-        self._deferred, self._unread_s = set(), []
+        self._deferred, self._unread = set(), []
         # Further reads of a slow store would delay the notification by minutes.
         self._skips_reads = self._summariser.is_outpaced
         found, explained = dict[str, Change](), dict[str, _Explained]()
@@ -367,16 +370,13 @@ class StoredExplanations:
         Only spans show whether simultaneous changes share a cause. The first is reported,
         because changes that name a subsystem are explained first.
         """
-        first_s, end_s = query.window_s
-        is_covered = any(
-            first_s < other_end_s and other_first_s < end_s
-            for other_first_s, other_end_s in self._unread_s
-        )
+        change = query.changes[0]
+        is_covered = any(_may_share_cause(change, each) for each in self._unread)
         self._skips_reads = True
         episodes = old.episodes if old else []
         episodes = episodes or ([] if is_covered else unexplained)
         if episodes:
-            self._unread_s.append(query.window_s)
+            self._unread.append(change)
         return episodes
 
     def _awaits_settling(
@@ -506,3 +506,10 @@ def _stage(change: Change) -> int:
 
 def _episodes_of(explained: Mapping[str, _Explained]) -> list[Episode]:
     return [episode for each in explained.values() for episode in each.episodes]
+
+
+def _may_share_cause(change: Change, other: Change) -> bool:
+    return (
+        change.track.series.environment == other.track.series.environment
+        and abs(change.start_s - other.start_s) <= _SIMULTANEOUS_S
+    )

@@ -202,9 +202,7 @@ class IncidentListing:
         # While the stack was down, exporters may have kept their spans.
         if data.started_s > now_s - NO_DATA_S:
             return {}
-        found = await asyncio.to_thread(
-            stopped_environments, data.presence, now_s - PAST_S / 2, now_s
-        )
+        found = await asyncio.to_thread(self._stopped, now_s - PAST_S / 2, now_s)
         return {
             name: each
             for name, each in found.items()
@@ -222,9 +220,17 @@ class IncidentListing:
             for change in incident.changes
         )
 
+    def _stopped(self, first_s: float, end_s: float) -> dict[str, Stopped]:
+        """Like `stopped_environments`, except those whose requests may merely be unread."""
+        found = stopped_environments(self.evaluator.data.presence, first_s, end_s)
+        return {
+            name: each
+            for name, each in found.items()
+            if not self.evaluator.has_unread_spans(each.last_s, end_s)
+        }
+
     def _stops(self, end_s: float) -> dict[str, float]:
-        presence = self.evaluator.data.presence
-        found = stopped_environments(presence, end_s - DAY_S, end_s)
+        found = self._stopped(end_s - DAY_S, end_s)
         return {name: each.last_s for name, each in found.items()}
 
     def overlapping(self, incident: schemas.Incident) -> list[schemas.Incident]:

@@ -100,7 +100,8 @@ class Summariser:
     def is_pending(self, first_s: float, last_s: float) -> bool:
         """Return whether spans of a range have yet to be summarised."""
         minutes = range(int(first_s // 60), int(last_s // 60) + 1)
-        return any(each in minutes for each in self._pending)
+        # A copy, because a round may change the set in another thread.
+        return any(each in minutes for each in list(self._pending))
 
     def save_position(self) -> None:
         self._database.update_records("position", {}, {"": self.position})

@@ -1,11 +1,13 @@
 """Incidents are notified although reads of the store time out."""
 
 import asyncio
+import math
 import threading
 
 import pytest
 
 from kit.stack.notifier import WEBHOOK, notifier
+from kit.stack.spans import batch, of_service, span
 from kit.stack.traffic import during, traffic
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.alerts import alerting
@@ -13,6 +15,7 @@ from zerostate.stack.app.incident_health import health_fields
 from zerostate.stack.derived import span_reader
 from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.incidents import summariser
+from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.context.cancellation import StoreOverloadedError
 from zerostate.stack.store.queries.reader import _QUERY_THREADS
 
@@ -56,6 +59,15 @@ async def _play(stack, fault, until_s):
         stack.alerting.availability.observe()
         await stack.analyses.evaluator.advance()
         await stack.tick(0)
+
+
+def _slow_down(stack, monkeypatch):
+    """Make each minute a read of 25 s, and return the list of the reads' starts."""
+    reads = []
+    monkeypatch.setattr(summariser, "monotonic", lambda: 25 * len(reads))
+    monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 1)
+    _time_out(stack, lambda first_s, _: reads.append(first_s))
+    return reads
 
 
 def _received(stack):
@@ -193,11 +205,14 @@ def test_stored_incident_is_listed_after_a_restart_with_slow_reads(tmp_path, err
     async def scenario(stack):
         await _play(stack, _SLOWDOWN, 520)
         [(incident, _)] = stack.analyses.evaluator.results.incidents
+        stack.clock.now_s = 900
         stack.restart()
         _time_out(stack, lambda *_: True, error)
-        await _play(stack, _SLOWDOWN, 540)
+        await _play(stack, _SLOWDOWN, 920)
         body = await stack.listing.incidents((0, stack.clock.wall_ns()), waits=False)
-        assert [each["id"] for each in body["incidents"]] == [incident.id]
+        assert [(e["id"], e["status"]) for e in body["incidents"]] == [
+            (incident.id, "ongoing")
+        ]
 
     _run(tmp_path, scenario)
 
@@ -231,14 +246,10 @@ def test_incident_is_notified_while_views_hold_all_query_threads(tmp_path):
 
 
 def test_slow_read_of_the_newest_minute_defers_the_others(tmp_path, monkeypatch):
-    monkeypatch.setattr(summariser, "monotonic", lambda: 25 * len(reads))
-    monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 1)
-    reads = []
-
     async def scenario(stack):
         await stack.store.write(traffic(_healthy, length_s=180, rate=1))
         stack.clock.now_s = 180
-        _time_out(stack, lambda first_s, _: reads.append(first_s))
+        reads = _slow_down(stack, monkeypatch)
         await stack.analyses.evaluator.advance()
         assert len(reads) == 1
         assert reads[0] > 100
@@ -247,21 +258,79 @@ def test_slow_read_of_the_newest_minute_defers_the_others(tmp_path, monkeypatch)
     _run(tmp_path, scenario)
 
 
-def test_slow_store_is_not_read_again_to_explain_a_change(tmp_path, monkeypatch):
-    reads = []
+async def _long_round(stack, length_s, *senders):
+    """Run one round after some traffic. A sender returns the batch of a range of seconds."""
+    stack.analyses.data.is_scheduled = True
+    first_s = int(stack.clock.now_s)
+    for send in senders:
+        await stack.store.write(send(range(first_s, first_s + length_s)))
+    stack.clock.now_s += length_s
+    await stack.analyses.evaluator.advance()
+    await stack.tick(0)
 
+
+def _sender(number, environment, *, every_s=1, fails_from_s=math.inf):
+    def send(times_s):
+        requests = (
+            span(
+                (number * 10**4 + at_s) * 40_503,
+                1,
+                "GET /",
+                start_ms=at_s * 1000,
+                kind=SpanKind.SERVER,
+                error=at_s >= fails_from_s,
+            )
+            for at_s in times_s
+            if at_s % every_s == every_s // 2
+        )
+        resource = (("deployment.environment.name", environment),)
+        return batch(of_service(f"shop{number}", *requests, resource=resource))
+
+    return send
+
+
+def test_slow_store_is_not_read_again_to_explain_a_change(tmp_path, monkeypatch):
     async def scenario(stack):
-        await _play(stack, _SLOWDOWN, 380)
-        monkeypatch.setattr(summariser, "monotonic", lambda: 25 * len(reads))
-        monkeypatch.setattr(span_reader, "_MAX_BATCH_SPANS", 1)
-        _time_out(stack, lambda first_s, _: reads.append(first_s))
-        for first_s in range(380, 620, 80):
-            spans = traffic(_SLOWDOWN, first_s=first_s, length_s=first_s + 80, rate=1)
-            await stack.store.write(spans)
-            stack.clock.now_s += 80
-            await stack.analyses.evaluator.advance()
-            await stack.tick(0)
+        sender = _sender(1, "production", fails_from_s=400)
+        await _long_round(stack, 380, sender)
+        reads = _slow_down(stack, monkeypatch)
+        for _ in range(3):
+            await _long_round(stack, 80, sender)
         assert len(reads) == 3
         assert _received(stack) == [("firing", "ZeroStateIncident")]
+
+    _run(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(
+    ("environment", "start_s"), [("production", 700), ("dev", 400)]
+)
+def test_unexplained_change_hides_no_later_one_and_no_other_environment(
+    tmp_path, monkeypatch, environment, start_s
+):
+    senders = (
+        _sender(1, "production", fails_from_s=400),
+        _sender(2, environment, fails_from_s=start_s),
+    )
+
+    async def scenario(stack):
+        await _long_round(stack, 380, *senders)
+        _slow_down(stack, monkeypatch)
+        while stack.clock.now_s < 1_000:
+            await _long_round(stack, 55, *senders)
+        assert len({each["labels"]["id"] for each in stack.alerts()}) == 2
+
+    _run(tmp_path, scenario)
+
+
+def test_requests_in_unread_minutes_are_not_reported_as_stopped(tmp_path, monkeypatch):
+    senders = _sender(1, "staging"), _sender(2, "production", every_s=30)
+
+    async def scenario(stack):
+        await _long_round(stack, 2_412, *senders)
+        _slow_down(stack, monkeypatch)
+        for _ in range(6):
+            await _long_round(stack, 60, *senders)
+            assert await stack.listing.unusual_stops() == {}
 
     _run(tmp_path, scenario)
