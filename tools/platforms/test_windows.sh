@@ -53,7 +53,8 @@ trap 'wineserver --kill || true' EXIT
 windows_python() { wine "$python/python.exe" "$@" </dev/null 2>&1 | cat; }
 
 create_prefix() {
-    wineboot --init && wine winecfg -v win10
+    # An idle server exits, and drops a process that connects just then.
+    wineboot --init && wineserver --wait && wine winecfg -v win10 && wineserver --wait
     # Extensions written in Rust import ProcessPrng, which Wine 8 has only under its old name.
     local library="$WINEPREFIX/drive_c/windows/system32/bcryptprimitives.dll"
     if [[ ! -e "$library" ]]; then
