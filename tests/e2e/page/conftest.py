@@ -1,6 +1,7 @@
 """Shared stack and browser fixtures for the web UI tests."""
 
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, Final
 
 import pytest
@@ -52,6 +53,17 @@ def stack(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StackProcess]:
 @pytest.fixture(scope="session")
 def ui(stack: StackProcess) -> str:
     return stack.ready["ui"]
+
+
+@pytest.fixture
+def own_stack(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[StackProcess]:
+    """Start an empty stack. The test's pages leave it before it stops, in any order of fixtures."""
+    names = {"page", "phone"}.intersection(request.fixturenames)
+    pages = list(map(request.getfixturevalue, names))
+    with StackProcess(tmp_path) as stack:
+        yield stack
+        for each in pages:
+            each.goto("about:blank")
 
 
 @pytest.fixture(scope="package")

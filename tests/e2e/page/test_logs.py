@@ -73,12 +73,6 @@ def test_chart_follows_a_change_of_the_system_theme(page: Page, ui: str) -> None
     expect(marker).not_to_have_css("border-top-color", light)
 
 
-@pytest.fixture
-def own_stack(tmp_path):
-    with StackProcess(tmp_path) as stack:
-        yield stack
-
-
 def test_records_are_filtered_by_their_values_and_shown_in_context(
     page: Page, phone: Page, own_stack: StackProcess
 ) -> None:

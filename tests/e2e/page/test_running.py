@@ -8,7 +8,6 @@ import pytest
 from playwright.sync_api import expect
 
 from kit.page.access import accessible
-from kit.processes.stack import StackProcess
 from kit.stack.running import heartbeat, logs_request
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 
@@ -83,9 +82,3 @@ def test_live_update_keeps_position_folding_focus_and_details(page, own_stack):
     expect(row("SELECT")).not_to_contain_text("RUNNING")
     expect(page.get_by_test_id("span-detail")).not_to_contain_text("still running")
     assert row("SELECT").bounding_box()["y"] == pytest.approx(top, abs=1)
-
-
-@pytest.fixture
-def own_stack(tmp_path):
-    with StackProcess(tmp_path) as stack:
-        yield stack

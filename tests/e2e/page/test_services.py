@@ -82,12 +82,6 @@ def test_service_map_focuses_on_service_and_neighbours(page: Page, ui: str) -> N
     expect(nodes).to_have_count(3)
 
 
-@pytest.fixture
-def own_stack(tmp_path):
-    with StackProcess(tmp_path) as stack:
-        yield stack
-
-
 def test_costliest_endpoint_and_query_are_one_click_from_overview(
     own_stack: StackProcess, page: Page
 ) -> None:
