@@ -352,7 +352,15 @@ def compare_counts(
             "sampledOutSpans"
         ].get("filter", 0)
 
-    before, sent_before, filtered_before = counts(), exported(network), sampled_out()
+    readings: list[tuple[list[int], int | None, int]] = []
+
+    def is_quiet() -> bool:
+        """Peers end some spans after their task, and one in flight would skew the baseline."""
+        readings.append((counts(), exported(network), sampled_out()))
+        return readings[-1][1] is not None and readings[-3:] == [readings[-1]] * 3
+
+    settled(is_quiet, "unchanged counters")
+    before, sent_before, filtered_before = readings[-1]
     with working(network) as outcomes:
         wait_until(lambda: outcomes.total() >= 10, "ten tasks", timeout_s=SETTLE_S)
 
