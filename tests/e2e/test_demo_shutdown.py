@@ -17,13 +17,13 @@ pytestmark = pytest.mark.e2e
 
 
 @pytest.mark.slow
-def test_killed_executor_is_reported_with_partial_trace(tmp_path):
+def test_killed_executor_is_reported_with_its_unfinished_spans(tmp_path):
     with demo(tmp_path, "--module", str(TASKS / "loop.wasm")) as running:
         running.wait_for("took task")
         wait_for_operation(running.ui(), "executor", "execution.wasm.instantiate")
         os.kill(running.pid_of("executor"), signal.SIGKILL)
         killed_at_s = time.monotonic()
-        running.wait_for("trace incomplete")
+        running.wait_for("trace complete")
         took_s = time.monotonic() - killed_at_s
         code, out = running.finish()
 
@@ -33,13 +33,12 @@ def test_killed_executor_is_reported_with_partial_trace(tmp_path):
     lines = out.splitlines()
     [result] = [line for line in lines if "─ task.result " in line]
     assert "ERROR peer_lost" in result
-    missing = [n for n, line in enumerate(lines) if line.startswith("missing parent")]
-    assert missing
-    assert lines[missing[0]].endswith("not exported yet, or its process crashed")
-    below = [line for line in lines[missing[0] :] if " execution.wasm." in line]
-    assert [line.split()[1] for line in below] == [
-        "execution.wasm.compile",
-        "execution.wasm.instantiate",
+    assert "missing parent" not in out
+    steps = [line.partition("─ ")[2] for line in lines if "─ execution.wasm." in line]
+    assert [(step.split()[0], "ABANDONED" in step) for step in steps] == [
+        ("execution.wasm.compile", False),
+        ("execution.wasm.instantiate", False),
+        ("execution.wasm.execute", True),
     ]
     assert "`zerostate up` to view the task" in out
     assert "error: " in "".join(running.progress)
