@@ -72,8 +72,8 @@ class Redialler:
     async def _redial_loop(self, peer_id: PeerId) -> None:
         presence = self._context.presence
         backoff = redial_backoff(self._context.config)
+        interfaces = local_interfaces()
         while True:
-            interfaces = local_interfaces()
             if await self._dial(peer_id):
                 connected_at = trio.current_time()
                 await presence.wait_lost(peer_id)

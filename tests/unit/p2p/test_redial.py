@@ -178,12 +178,15 @@ def unknown_peer_id():
     return Identity(b"n" * 32).peer_id
 
 
+@pytest.mark.parametrize("before_dial_s", [30, 0.25])
 async def test_change_of_local_address_ends_the_backoff(
-    autojump_clock, nursery, monkeypatch
+    autojump_clock, nursery, monkeypatch, before_dial_s
 ):
+    monkeypatch.setattr("random.uniform", max)
     net = Net(nursery)
     net.redial.keep(address(1))
     await trio.sleep(600)
+    await trio.sleep_until(net.dials[-1] + CONFIG.redial_cap_s - before_dial_s)
     count = len(net.dials)
 
     monkeypatch.setattr("zerostate.p2p.redial.local_interfaces", lambda: ("new",))
