@@ -1,7 +1,8 @@
-"""Settings for all tests: Hypothesis profiles, timeouts and memory management."""
+"""Settings for all tests: Hypothesis profiles, seeds, timeouts and memory management."""
 
 import gc
 import os
+import random
 import signal
 import sys
 from collections.abc import Generator
@@ -63,7 +64,7 @@ _PROPERTIES = Path(__file__).parent / "property"
 
 @pytest.fixture(scope="session")
 def seed() -> int:
-    """Random seed for slow tests, from ``make test-slow SEED=…``."""
+    """Random seed of the run: fixed, or from ``make test-slow SEED=…``."""
     return int(os.environ.get("ZEROSTATE_TEST_SEED", "7"))
 
 
@@ -84,6 +85,15 @@ def pytest_collection() -> Generator[None, Any, Any]:
         # The default threshold is 700 allocations.
         gc.set_threshold(20_000)
         gc.enable()
+
+
+@pytest.fixture(autouse=True)
+def _seeded_jitter(request: pytest.FixtureRequest, seed: int) -> None:
+    """Give a test the same backoff delays and the same order of Trio's tasks in every run."""
+    own_seed = f"{seed}/{request.node.nodeid}"
+    random.seed(own_seed)
+    if scheduler := sys.modules.get("trio._core._run"):
+        scheduler._r.seed(own_seed)
 
 
 def pytest_runtest_setup() -> None:
