@@ -25,6 +25,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,
     MIN_GAP_RATIO,
     MIN_GAP_S,
+    NEARLY_ALL_SHARE,
     ONSET_S,
     QUIET_S,
     STALL_S,
@@ -196,7 +197,9 @@ def _is_side_effect(
         or (is_earlier and not cause.loss.is_delay)
     ):
         return False
-    if group.server in callees and loss.is_delay and is_smaller:
+    if (loss.is_delay and is_smaller) and (
+        group.server in callees or _are_retries(timeline, cause, group)
+    ):
         return True
     if loss.is_far_milder(cause.loss) or (loss.is_minor and is_smaller):
         # Other callees seem slow while a service is overloaded, or catches up afterwards.
@@ -228,6 +231,27 @@ def _is_side_effect(
     return group.server in waiting and lag_s <= (
         AFTERMATH_S if is_queueing else ONSET_S
     )
+
+
+@rule
+def _are_retries(timeline: Timeline, outage: FaultGroup, group: FaultGroup) -> bool:
+    """Return whether the requests in `group` were slow in their own code because they retried.
+
+    A backoff has no span, and an attempt may have lost its span. The former follows a failed
+    call, and the latter leaves a request without a caller in the failing service.
+    """
+    is_own_work = all(each.series.signal is Signal.OWN for each in group.symptoms)
+    if outage.loss.is_delay or not is_own_work:
+        return False
+    slow = group.loss.rows
+    times_s = group.start_s, float((slow["start_s"] + slow["request_time_s"]).max())
+    calls = np.concatenate([timeline.during(e.code, *times_s) for e in outage.symptoms])
+    served = timeline.served({outage.server}, *times_s)
+    tried = np.append(
+        calls["trace_low"][calls["has_error"]],
+        served["trace_low"][served["request_failed"] | served["lacks_caller"]],
+    )
+    return bool(np.isin(slow["trace_low"], tried).mean() >= NEARLY_ALL_SHARE)
 
 
 def _explains_peer(
