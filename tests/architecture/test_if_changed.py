@@ -31,13 +31,13 @@ class _Clone:
         command = ["git", *identity, *arguments]
         subprocess.run(command, cwd=self.path, env=self.environ, check=True)
 
-    def edit(self, name):
+    def edit(self, name, line=""):
         (self.path / name).parent.mkdir(parents=True, exist_ok=True)
         with (self.path / name).open("a") as file:
-            file.write("\n")
+            file.write(f"{line}\n")
 
-    def commit(self, name):
-        self.edit(name)
+    def commit(self, name, line=""):
+        self.edit(name, line)
         self.git("add", ".")
         self.git("commit", "--message", name)
 
@@ -68,6 +68,31 @@ def test_check_is_repeated_only_after_an_input_has_changed(clone, target):
     clone.commit("docs/a.md")
 
     assert clone.runs(target)
+
+
+@pytest.mark.parametrize("package", ["stack", "trace_analysis"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "import os",
+        "    from signal import SIGHUP",
+        "from zerostate._base.platform.files import lock",
+        "text = open(name).read()",
+    ],
+)
+def test_file_of_the_stack_is_an_input_while_it_uses_the_system(clone, package, line):
+    name = f"src/zerostate/{package}/a.py"
+    clone.runs()
+    clone.commit(name, "import ossature")
+    assert not clone.runs()
+
+    clone.commit(name, line)
+    assert clone.runs()
+    clone.commit(name)
+    assert clone.runs()
+    clone.git("rm", name)
+    clone.git("commit", "--message", "delete")
+    assert clone.runs()
 
 
 def test_pass_is_valid_in_a_fresh_clone(clone):
