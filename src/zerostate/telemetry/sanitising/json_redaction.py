@@ -23,6 +23,12 @@ _MASK: Final = f'"{REDACTED}"'
 _MAX_NUMBER_CHARS: Final = 64
 """Longer numbers under a secret key are masked without being parsed."""
 
+_MAX_DECODED_RATIO: Final = 16
+"""Limit of the text that is decoded for nested ambiguous keys, relative to the document.
+
+Without it, deep nesting would take quadratic time.
+"""
+
 _PATH_ITEM_KEYS: Final = frozenset(
     (
         "get",
@@ -62,7 +68,7 @@ def redact_json(
     is_secret_key = cache(lambda key: names is not None and names.matches_member(key))
     is_ambiguous = cache(lambda key: names is not None and is_ambiguous_name(key))
     pair_values = _secret_pair_values(text, names) if names else set()
-    inspected_end = text_end = 0
+    inspected_end = decoded_chars = text_end = 0
     ranges = sorted(matches, reverse=True)
     parts, copied = [], 0
     secret_key, secret_end, schema_end = "", 0, 0
@@ -94,11 +100,13 @@ def redact_json(
                 else:
                     secret_key, secret_end = content, value_end
         elif (start in pair_values or is_ambiguous(content)) and (
-            # Decoding nested containers again would take quadratic time.
-            start >= inspected_end or text[token.end()] == '"'
+            start >= inspected_end
+            or text[token.end()] == '"'
+            or decoded_chars <= _MAX_DECODED_RATIO * len(text)
         ):
             value, value_end = DECODER.raw_decode(text, token.end())
             inspected_end = max(inspected_end, value_end)
+            decoded_chars += value_end - token.end()
             is_pair = start in pair_values and not is_schema(value)
             is_secret = is_pair or is_secret_text(content, value)
             text_end = max(text_end, value_end if is_secret else 0)

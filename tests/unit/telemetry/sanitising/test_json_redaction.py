@@ -36,6 +36,7 @@ def assert_masks(marked, **options):
         '["a",{"secret":«"b"»},"c"]',
         '{"secret" : {"a":[«"b"»,«1»,"",0.5,null]},"c":"d"}',
         '{"token":999,"a_token":«1000»}',
+        '{"pass":{"passwords":[«"a"»]}}',
         '{"token":{"count":123,"password":«123»},"count":123}',
         '{"token":{"password":{"value":[«123»]}}}',
         '{"\\u0070wd":«"a"»}',
