@@ -2,7 +2,7 @@
 
 import pytest
 
-from kit.stack.recording import Recording
+from kit.stack.recording import MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 
 _OUTAGE_S = range(300, 400)
@@ -55,3 +55,47 @@ def test_backoff_after_a_failed_attempt_is_no_incident_of_the_caller(is_exported
 
 def test_pause_without_an_attempt_is_an_incident_of_the_caller():
     assert _blamed(lambda *_: None) == ["gateway", "stock"]
+
+
+def test_pause_is_an_incident_of_the_caller_if_only_half_of_the_requests_retried():
+    def fail_every_other(spans, request, at_s):
+        if at_s % 2:
+            _attempt(spans, request, at_s, 500)
+
+    assert _blamed(fail_every_other) == ["gateway", "stock"]
+
+
+def _query(spans, request, at_s, time_s=0.02, error=None):
+    fields = {"kind": SpanKind.CLIENT, "facts": MYSQL, "error": error}
+    spans.add("gateway UPDATE", at_s, time_s, parent=request, **fields)
+
+
+def test_backoff_after_a_failed_query_is_no_incident_of_the_caller():
+    """A database records no spans, so only the caller's span shows the failed attempt."""
+    spans = Recording()
+    for at_s in range(600):
+        pause_s = _PAUSE_S if at_s in _LAST_SECONDS else 0
+        error = "gone away" if at_s in _OUTAGE_S and not pause_s else None
+        request = spans.add("gateway GET /stock", at_s, pause_s + 0.023, error=error)
+        if pause_s:
+            _query(spans, request, at_s, error="gone away")
+        _query(spans, request, at_s + pause_s + 0.001, error=error)
+
+    assert [each["causes"][0]["name"] for each in spans.incidents(700)] == ["mysql"]
+
+
+def test_slow_query_before_a_retry_is_an_incident_of_the_database():
+    spans = Recording()
+    for at_s in range(600):
+        query_s = _PAUSE_S if at_s in _LAST_SECONDS else 0.02
+        has_failed = at_s in _OUTAGE_S and at_s not in _LAST_SECONDS
+        error = "" if has_failed else None
+        request = spans.add("gateway GET /stock", at_s, query_s + 0.043, error=error)
+        _query(spans, request, at_s, query_s)
+        if at_s in _LAST_SECONDS:
+            _attempt(spans, request, at_s + query_s + 0.001, 500)
+        _attempt(spans, request, at_s + query_s + 0.022, 500 if has_failed else 200)
+
+    causes = [each["causes"][0]["name"] for each in spans.incidents(700)]
+
+    assert causes == ["stock", "mysql"]
