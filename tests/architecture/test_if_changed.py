@@ -70,6 +70,24 @@ def test_check_is_repeated_only_after_an_input_has_changed(clone, target):
     assert clone.runs(target)
 
 
+@pytest.mark.parametrize(
+    ("target", "name"),
+    [
+        ("lint-platforms", "benchmarks/accuracy/score.py"),
+        ("lint-platforms", "requirements/dev.lock"),
+        ("test-versions", "tests/unit/telemetry/test_a.py"),
+        ("test-versions", "tools/platforms/smoke_stack.py"),
+        ("test-windows", "tests/e2e/test_portability.py"),
+        ("test-windows", "tests/kit/wine.py"),
+    ],
+)
+def test_check_is_repeated_after_its_tests_or_tools_have_changed(clone, target, name):
+    clone.runs(target)
+    clone.commit(name)
+
+    assert clone.runs(target)
+
+
 @pytest.mark.parametrize("package", ["stack", "trace_analysis"])
 @pytest.mark.parametrize(
     "line",
