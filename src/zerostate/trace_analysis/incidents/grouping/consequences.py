@@ -30,6 +30,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     QUIET_S,
     STALL_S,
 )
+from zerostate.trace_analysis.reading.columns.spans import Array
 
 
 def attach_consequences(
@@ -198,7 +199,8 @@ def _is_side_effect(
     ):
         return False
     if (loss.is_delay and is_smaller) and (
-        group.server in callees or _are_retries(timeline, cause, group)
+        group.server in callees
+        or (group.server in waiting and _are_retries(timeline, cause, group))
     ):
         return True
     if loss.is_far_milder(cause.loss) or (loss.is_minor and is_smaller):
@@ -245,13 +247,29 @@ def _are_retries(timeline: Timeline, outage: FaultGroup, group: FaultGroup) -> b
         return False
     slow = group.loss.rows
     times_s = group.start_s, float((slow["start_s"] + slow["request_time_s"]).max())
-    calls = np.concatenate([timeline.during(e.code, *times_s) for e in outage.symptoms])
+    # A refused call and an answered one belong to different series.
+    codes = [
+        code
+        for code, each in enumerate(timeline.series)
+        if each.server == outage.server and each.signal in (Signal.CALL, Signal.TRANSIT)
+    ]
+    if not codes:
+        return False
+    calls = np.concatenate([timeline.during(code, *times_s) for code in codes])
     served = timeline.served({outage.server}, *times_s)
-    tried = np.append(
-        calls["trace_low"][calls["has_error"]],
-        served["trace_low"][served["request_failed"] | served["lacks_caller"]],
+    has_failed = served["request_failed"] | served["lacks_caller"]
+    failed = np.append(
+        calls["trace_low"][calls["has_error"]], served["trace_low"][has_failed]
     )
-    return bool(np.isin(slow["trace_low"], tried).mean() >= NEARLY_ALL_SHARE)
+    attempts = np.repeat(calls["trace_low"], calls["calls"])
+    repeated = np.append(_duplicates(attempts), _duplicates(served["trace_low"]))
+    has_retried = np.isin(slow["trace_low"], np.intersect1d(failed, repeated))
+    return bool(has_retried.mean() >= NEARLY_ALL_SHARE)
+
+
+def _duplicates(values: Array) -> Array:
+    distinct, counts = np.unique(values, return_counts=True)
+    return np.asarray(distinct[counts > 1])
 
 
 def _explains_peer(
