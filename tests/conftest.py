@@ -45,6 +45,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 pytest_plugins = [
     "kit.areas",
     "kit.costs",
+    "kit.example_constants",
     "kit.selection",
     "kit.shared_tls_context",
     "kit.time_budget",
