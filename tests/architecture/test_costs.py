@@ -177,3 +177,21 @@ def test_file_without_record_retains_its_lines_unless_it_is_deleted(tmp_path):
 
 def test_list_has_the_marker_once():
     assert EXPENSIVE_TESTS.read_text().count(MARKER) == 1
+
+
+@pytest.mark.parametrize("text", ["", "[]", '{"a": null}'])
+def test_damaged_record_is_replaced(tmp_path, text):
+    (tmp_path / "test_a.py").write_text("def test_one(): pass")
+    (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = -p kit.costs")
+    (tmp_path / RECORD).parent.mkdir()
+    (tmp_path / RECORD).write_text(text)
+    variables = {"PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+
+    subprocess.run(
+        [sys.executable, "-m", "pytest"],
+        cwd=tmp_path,
+        env=os.environ | variables,
+        check=True,
+    )
+
+    assert list(read_record(tmp_path / RECORD)) == ["test_a.py::test_one"]

@@ -193,7 +193,10 @@ class _Recorder:
                 self._update(self._root / record, costs)
 
     def _update(self, path: Path, measured: dict[str, Cost]) -> None:
-        costs = read_record(path) if path.exists() else {}
+        try:
+            costs = read_record(path)
+        except (FileNotFoundError, ValueError, TypeError, AttributeError):
+            costs = {}  # A damaged record must not hide the results of the run.
         for node_id in measured.keys() - self._incomplete:
             costs[node_id] = Cost(*(round(each, 3) for each in measured[node_id]))
         path.parent.mkdir(exist_ok=True)
