@@ -67,6 +67,41 @@ def test_each_test_is_reported_once_even_if_its_worker_dies(tmp_path):
     assert "FAILED test_deadly.py::test_death" in output
 
 
+ORPHANING = """
+import os
+
+reader, writer = os.pipe()
+
+def test_death():
+    if not os.fork():
+        # The child lives until the run has ended.
+        os.close(writer)
+        os.read(reader, 1)
+    os._exit(7)
+"""
+
+
+def test_death_of_a_worker_is_noticed_while_its_child_lives(tmp_path):
+    (tmp_path / "test_orphaning.py").write_text(ORPHANING)
+
+    code, output = run(tmp_path)
+
+    assert code == 1
+    assert "worker exited with code 7" in output
+
+
+def test_exit_of_a_test_ends_the_run(tmp_path):
+    (tmp_path / "test_exiting.py").write_text(
+        "import pytest\ndef test_exit(): pytest.exit('no disk', 7)\ndef test_after(): pass"
+    )
+
+    code, output = run(tmp_path)
+
+    assert code == 7
+    assert "Exit: no disk" in output
+    assert "passed" not in output
+
+
 def test_alone_test_finishes_before_others_start(tmp_path):
     for name in "abc":
         (tmp_path / f"test_{name}.py").write_text(

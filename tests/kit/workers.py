@@ -159,6 +159,8 @@ class _Run:
             with suppress(ConnectionError):
                 connection.send(file)
             return
+        if event == "exit":
+            pytest.exit(**arguments)
         if event == "end":
             worker.assigned.clear()
             return
@@ -276,19 +278,29 @@ def _work(
 ) -> None:
     for other in inherited:
         other.close()
+    # The parent notices the death of a worker only once no process holds its connection.
+    os.register_at_fork(after_in_child=connection.close)
     config = session.config
     _isolate_output(config)
     config.pluginmanager.register(_EventForwarder(config, connection))
     with suppress(KeyboardInterrupt, ConnectionError):
-        tests = _tests(session, connection)
-        test = next(tests, None)
-        # The parent only sends on request, so a readable connection means shutdown.
-        while test is not None and not connection.poll():
-            following = next(tests, None)
-            config.hook.pytest_runtest_protocol(item=test, nextitem=following)
-            test = following
-        connection.send(("end", {}))
+        try:
+            _run_tests(session, connection)
+        except pytest.exit.Exception as exc:
+            connection.send(("exit", {"reason": exc.msg, "returncode": exc.returncode}))
+        else:
+            connection.send(("end", {}))
     config.hook.pytest_sessionfinish(session=session, exitstatus=0)
+
+
+def _run_tests(session: pytest.Session, connection: Connection) -> None:
+    tests = _tests(session, connection)
+    test = next(tests, None)
+    # The parent only sends on request, so a readable connection means shutdown.
+    while test is not None and not connection.poll():
+        following = next(tests, None)
+        session.config.hook.pytest_runtest_protocol(item=test, nextitem=following)
+        test = following
 
 
 def _tests(session: pytest.Session, connection: Connection) -> Iterator[pytest.Item]:
