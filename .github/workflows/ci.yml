@@ -22,6 +22,8 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v6 # Debian 12 has an older one
         with: { go-version: "1.26", cache: false }
+      - uses: mamba-org/setup-micromamba@v2 # fetches the newest Python and Windows CPython
+        with: { init-shell: none }
       - uses: actions/cache@v4 # the record of .ci/if-changed
         with:
           path: ~/.cache/zerostate/passed

@@ -35,6 +35,9 @@ jobs:
       # Four consecutive seeds cover all rotated variants.
       - run: .ci/run test-slow SHARD=${{ matrix.shard }} SEED=${{ github.run_number }}
         env: { ZEROSTATE_REQUIRE: "mongod,netns,oauth2-proxy,rabbitmq" }
+      # CI always uses the same seed, and so never finds a race that needs another.
+      - run: .ci/run test ARGS="--shard ${{ matrix.shard }}"
+        env: { ZEROSTATE_TEST_SEED: "${{ github.run_number }}" }
 
   platforms:
     strategy:

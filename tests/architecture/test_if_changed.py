@@ -79,9 +79,11 @@ def test_check_is_repeated_only_after_an_input_has_changed(clone, target):
         ("test-versions", "tools/platforms/smoke_stack.py"),
         ("test-windows", "tests/e2e/test_portability.py"),
         ("test-windows", "tests/kit/wine.py"),
+        ("test-windows", "src/zerostate/stack/server/connections.py"),
+        ("test-windows", "src/zerostate/stack/store/segments/a/b.py"),
     ],
 )
-def test_check_is_repeated_after_its_tests_or_tools_have_changed(clone, target, name):
+def test_check_is_repeated_after_one_of_its_own_inputs_has_changed(clone, target, name):
     clone.runs(target)
     clone.commit(name)
 
@@ -92,7 +94,9 @@ def test_check_is_repeated_after_its_tests_or_tools_have_changed(clone, target, 
 @pytest.mark.parametrize(
     "line",
     [
-        "import os",
+        "import pwd",
+        "import resource",
+        "from asyncio import start_unix_server",
         "    from signal import SIGHUP",
         "from zerostate._base.platform.files import lock",
         "text = open(name).read()",
@@ -101,7 +105,7 @@ def test_check_is_repeated_after_its_tests_or_tools_have_changed(clone, target, 
 def test_file_of_the_stack_is_an_input_while_it_uses_the_system(clone, package, line):
     name = f"src/zerostate/{package}/a.py"
     clone.runs()
-    clone.commit(name, "import ossature")
+    clone.commit(name, "import re")
     assert not clone.runs()
 
     clone.commit(name, line)

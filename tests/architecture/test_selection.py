@@ -181,6 +181,9 @@ def test_nightly_workflow_runs_every_shard():
 
     assert shards == [f"{n + 1}/{len(shards)}" for n in range(len(shards))]
     # Consecutive seeds cover all rotated variants.
-    assert job["steps"][-1]["run"] == (
+    *_, slow, cheap = job["steps"]
+    assert slow["run"] == (
         ".ci/run test-slow SHARD=${{ matrix.shard }} SEED=${{ github.run_number }}"
     )
+    assert cheap["run"] == '.ci/run test ARGS="--shard ${{ matrix.shard }}"'
+    assert cheap["env"] == {"ZEROSTATE_TEST_SEED": "${{ github.run_number }}"}
