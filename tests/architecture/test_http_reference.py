@@ -24,6 +24,7 @@ NEED_OTHER_DATA = tuple(
     for name in (
         "alerts/history",
         "jobs",
+        "logs/context",
         "logs/services",
         "metrics",
         "network",
