@@ -218,10 +218,9 @@ class Parties(RuleBasedStateMachine):
         world.remember()
         before = world.confirmed
         world.confirmed = []
+        deposit = Minor(1 + sum(world.prices[task_id].price for task_id in tasks))
         self.act(
-            world.payer,
-            [],
-            lambda payer: payer.open_channel(PAYEE.peer_id, Minor(9999)),
+            world.payer, [], lambda payer: payer.open_channel(PAYEE.peer_id, deposit)
         )
         (channel,) = [view for view in self.views(world.payer) if view.phase == "open"]
         for task_id in tasks:
