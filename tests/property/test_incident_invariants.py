@@ -240,6 +240,14 @@ def test_outage_that_outlasts_its_hold_is_an_incident(seed):
     assert "ongoing" in statuses, (body["holds"], later["holds"])
 
 
+def test_outage_during_a_lasting_slowdown_of_many_seconds_is_an_incident():
+    _, scenario = varied(15163, with_open_minor_fault)
+
+    incidents = _imported(scenario)["incidents"]
+
+    assert sorted(each["effect"] for each in incidents) == ["silent", "slow"]
+
+
 @pytest.mark.parametrize("variation", VARIATIONS, ids=lambda each: each.__name__)
 @_seeded(3)
 @example(seed=27)

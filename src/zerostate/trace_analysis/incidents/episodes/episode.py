@@ -70,6 +70,8 @@ from zerostate.trace_analysis.reading.origin import Origin
 
 MAX_CAUSES: Final = 5
 
+_MAX_ENDURED_WAITS: Final = 4
+
 
 class Cause(NamedTuple):
     """A ``service``, ``dependency``, ``queue``, ``host`` or ``zone``, and what changed in it."""
@@ -187,14 +189,18 @@ class Episode:
         """Return whether this fault can explain why its service's requests stopped at `start_s`.
 
         It can if it had only just begun, or if it is severe, as when requests hang or most of them
-        fail.
+        fail. Long waits use up a service's workers within a few of them, or not at all.
         """
         early_s = ONSET_S if self.effect in DELAYS else AFTERMATH_S
+        is_endured = (
+            self.effect in DELAYS
+            and start_s > self.start_s + AFTERMATH_S + _MAX_ENDURED_WAITS * self.time_s
+        )
         return (
             start_s <= self.start_s + early_s
             or self.effect in (Effect.SILENT, Effect.HANGING)
             or self.failed_share >= CERTAIN_SHARE
-            or self.time_s >= LONG_WAIT_S
+            or (self.time_s >= LONG_WAIT_S and not is_endured)
         )
 
 
