@@ -38,7 +38,10 @@ def is_reaped(pid):
 
 async def wait_for_exit(pid):
     """Wait until the process exits; it may still be a zombie."""
-    pidfd = os.pidfd_open(pid)
+    try:
+        pidfd = os.pidfd_open(pid)
+    except ProcessLookupError:
+        return  # It has already been reaped, as an orphan may be at once.
     try:
         with trio.fail_after(5):
             await trio.lowlevel.wait_readable(pidfd)
