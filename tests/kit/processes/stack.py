@@ -39,6 +39,7 @@ class StackProcess:
         if not line:
             _, errors = self.process.communicate(START_TIMEOUT_S)
             code = self.process.returncode
+            self.__exit__()
             raise AssertionError(
                 f"the stack exited during start-up: {code}, {errors!r}"
             )

@@ -31,6 +31,7 @@ from zerostate.stack.server.descriptors import DescriptorBudget
 from zerostate.stack.server.http_server import WebServer
 from zerostate.stack.server.port_info import Port
 from zerostate.stack.server.sockets import (
+    handing_over,
     listen_on_ipv6_loopback,
     listen_on_ports,
     port_of,
@@ -64,10 +65,13 @@ class Listener(Generic[_Port]):
         """The base URL for local clients."""
         return f"{'https' if self.certificates else 'http'}://{self.address}"
 
-    def close(self) -> None:
-        self.listening.close()
-        if self.ipv6:
-            self.ipv6.close()
+    @contextmanager
+    def handing_over(self) -> Iterator[None]:
+        """Close the sockets, so that a library can bind their port within this context."""
+        with ExitStack() as held:
+            for each in filter(None, (self.listening, self.ipv6)):
+                held.enter_context(handing_over(each))
+            yield
 
     def web_server(
         self, app: ASGIApp, drain_s: float, descriptors: DescriptorBudget

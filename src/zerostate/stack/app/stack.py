@@ -278,10 +278,12 @@ async def _start_grpc(listeners: Listeners, receivers: Receivers) -> None:
     for listener in listeners.receivers:
         if listener.port.protocol == "grpc":
             # grpcio binds its own sockets; these only reserved the port.
-            listener.close()
-            await receivers.start_grpc(
-                listener.port, listener.certificates, ipv6_loopback=bool(listener.ipv6)
-            )
+            with listener.handing_over():
+                await receivers.start_grpc(
+                    listener.port,
+                    listener.certificates,
+                    ipv6_loopback=bool(listener.ipv6),
+                )
 
 
 def _otlp_http_servers(

@@ -6,8 +6,8 @@ import logging
 import os
 import socket
 import sys
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Final
 
 from zerostate.errors import ConfigError, PortInUseError
@@ -73,6 +73,24 @@ def listen_on_ports(ports: Sequence[Port]) -> list[socket.socket]:
                 socket_of[option] = opened.enter_context(listening)
         opened.pop_all()
     return [socket_of[port.option] for port in ports]
+
+
+@contextmanager
+def handing_over(listening: socket.socket) -> Iterator[None]:
+    """Close a socket, so that a library can bind its port within this context.
+
+    Meanwhile, Linux does not give that port to a program that asks for a free one. Other
+    systems have no way to keep it from those programs only.
+    """
+    address = listening.getsockname()
+    with socket.socket(listening.family, socket.SOCK_STREAM) as placeholder:
+        listening.close()
+        if not _ALLOWS_OVERLAP:
+            _allow_restart(placeholder)
+            # The library reports a port that is in use.
+            with suppress(OSError):
+                placeholder.bind(address)
+        yield
 
 
 def listen(host: str, port: int, option: str) -> socket.socket:
