@@ -146,13 +146,13 @@ _QUICK = {f"test_quick[{number}]": Cost(0.01) for number in range(20)}
 @pytest.mark.parametrize(
     ("costs", "lines"),
     [
-        ({"test_one": Cost(0.9)}, []),
-        ({"test_one": Cost(0.1, fixtures_s=2)}, ["test_a.py"]),
-        (_QUICK | {"test_one": Cost(0.1, fixtures_s=2)}, []),
-        (_QUICK | {"test_one[1]": Cost(1.1)}, ["test_a.py::test_one"]),
+        ({"test_one": Cost(0.35)}, []),
+        ({"test_one": Cost(0.1, fixtures_s=0.6)}, ["test_a.py"]),
+        (_QUICK | {"test_one": Cost(0.1, fixtures_s=0.6)}, []),
+        (_QUICK | {"test_one[1]": Cost(0.5)}, ["test_a.py::test_one"]),
         (_QUICK | {"test_one": Cost(wall_s=20)}, ["test_a.py::test_one"]),
         (_QUICK | {"test_one[clickhouse]": Cost(9), "test_kept": Cost(9)}, []),
-        (_QUICK | {"TestMachine::runTest": Cost(1.1)}, ["test_a.py"]),
+        (_QUICK | {"TestMachine::runTest": Cost(0.5)}, ["test_a.py"]),
         (_QUICK | {"test_on": Cost(9)}, []),
     ],
 )

@@ -18,10 +18,10 @@ MARKER: Final = (
     "# `make expensive-list` generates the following lines from recorded CPU times.\n"
 )
 
-MAX_CPU_S: Final = 1.0
+MAX_CPU_S: Final = 0.4
 """A test function that takes longer is listed, and a file that takes less never is."""
 
-MAX_MEAN_CPU_S: Final = 0.15
+MAX_MEAN_CPU_S: Final = 0.05
 """A file whose tests take longer on average, including their fixtures, is listed."""
 
 MAX_WALL_S: Final = 15.0
