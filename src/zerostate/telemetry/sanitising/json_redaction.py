@@ -26,7 +26,8 @@ _MAX_NUMBER_CHARS: Final = 64
 _MAX_DECODED_RATIO: Final = 16
 """Limit of the text that is decoded for nested ambiguous keys, relative to the document.
 
-Without it, deep nesting would take quadratic time.
+Without it, deep nesting would take quadratic time. Beyond it, the strings that remain under
+the outermost of these keys are masked.
 """
 
 _PATH_ITEM_KEYS: Final = frozenset(
@@ -44,6 +45,28 @@ _PATH_ITEM_KEYS: Final = frozenset(
 )
 _TOKEN: Final = re.compile(rf"({STRING})(\s*+:\s*+)?|-?\d[\d.eE+-]*+")
 _STRUCTURE: Final = re.compile(rf"({STRING})\s*+:\s*+({STRING})?|{STRING}|[{{}}]")
+
+
+class _SecretTexts:
+    """The values of ambiguous keys and of pairs, in which only strings can be secret."""
+
+    def __init__(self, document: str) -> None:
+        self.end = 0
+        """Strings are secret up to this offset."""
+        self._document = document
+        self._inspected_end = 0
+        self._remaining_chars = _MAX_DECODED_RATIO * len(document)
+
+    def inspect(self, key: str, start: int, *, is_pair: bool) -> None:
+        """Move `end` past the value at `start` if it is secret. Offsets must ascend."""
+        if start < self._inspected_end and self._remaining_chars < 0:
+            self.end = self._inspected_end
+            return
+        value, end = DECODER.raw_decode(self._document, start)
+        self._inspected_end = max(self._inspected_end, end)
+        self._remaining_chars -= end - start
+        if (is_pair and not is_schema(value)) or is_secret_text(key, value):
+            self.end = max(self.end, end)
 
 
 def redact_json(
@@ -68,7 +91,7 @@ def redact_json(
     is_secret_key = cache(lambda key: names is not None and names.matches_member(key))
     is_ambiguous = cache(lambda key: names is not None and is_ambiguous_name(key))
     pair_values = _secret_pair_values(text, names) if names else set()
-    inspected_end = decoded_chars = text_end = 0
+    texts = _SecretTexts(text)
     ranges = sorted(matches, reverse=True)
     parts, copied = [], 0
     secret_key, secret_end, schema_end = "", 0, 0
@@ -86,7 +109,7 @@ def redact_json(
                 _is_crossed(ranges, start, end)
                 or (start < secret_end and _is_secret(secret_key, raw, content))
                 or (start < secret_end and _is_secret(inner_key, raw, content))
-                or (start < text_end and raw[0] == '"' and not is_placeholder(content))
+                or (start < texts.end and raw[0] == '"' and not is_placeholder(content))
             )
         elif is_secret_key(content):
             inner_key = content
@@ -99,17 +122,8 @@ def redact_json(
                     schema_end = value_end
                 else:
                     secret_key, secret_end = content, value_end
-        elif (start in pair_values or is_ambiguous(content)) and (
-            start >= inspected_end
-            or text[token.end()] == '"'
-            or decoded_chars <= _MAX_DECODED_RATIO * len(text)
-        ):
-            value, value_end = DECODER.raw_decode(text, token.end())
-            inspected_end = max(inspected_end, value_end)
-            decoded_chars += value_end - token.end()
-            is_pair = start in pair_values and not is_schema(value)
-            is_secret = is_pair or is_secret_text(content, value)
-            text_end = max(text_end, value_end if is_secret else 0)
+        elif start in pair_values or is_ambiguous(content):
+            texts.inspect(content, token.end(), is_pair=start in pair_values)
         if is_masked:
             count_masked()
             new = _MASK

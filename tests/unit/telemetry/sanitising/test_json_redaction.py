@@ -76,6 +76,13 @@ def test_only_strings_are_masked_under_an_ambiguous_key_or_in_a_pair(marked):
     assert_masks(marked)
 
 
+@pytest.mark.parametrize("depth", [3, 40, 400])
+def test_secret_is_masked_under_any_number_of_ambiguous_keys(depth):
+    nested = '{"pass":' * depth + '{"passwords":[«"a"»]}' + "}" * depth
+
+    assert_masks(f'[{nested},"b",{{"pass":"ok"}}]')
+
+
 def test_keys_are_ignored_without_names():
     assert_masks('{"pwd":"a","pass":"b","name":"pwd","value":"c"}', names=None)
 
