@@ -77,12 +77,14 @@ class Settings:
         *,
         show: Callable[[_T], str] = str,
         is_secret: bool = False,
+        is_url: bool = False,
         default_source: str = "default",
     ) -> _T:
         """Return `argument`, the first valid variable, or `default`, in that order.
 
         `argument` is not validated. `parse` raises `ValueError` or `ConfigError` for an
         invalid variable, and `show` formats a value the way a variable would hold it.
+        With `is_url`, credentials are masked even if the value has no scheme.
         """
         value, source = default, default_source
         unusable: list[tuple[str, str]] = []
@@ -98,11 +100,15 @@ class Settings:
                 break
             except (ValueError, ConfigError) as exc:
                 unusable.append((variable, str(exc)))
-        shown = "***" if is_secret and value else _masked(str(value))
+
+        def masked(shown: str) -> str:
+            if is_secret and value:
+                return "***"
+            return mask_credentials(shown) if is_url or "://" in shown else shown
+
         for variable, reason in unusable:
-            used = "***" if is_secret and value else _masked(show(value))
-            self.ignore(variable, reason, f"using {used} instead")
-        self.origins.append(SettingSource(name, shown, source))
+            self.ignore(variable, reason, f"using {masked(show(value))} instead")
+        self.origins.append(SettingSource(name, masked(str(value)), source))
         return value
 
     def variable(self, name: str) -> str | None:
@@ -155,9 +161,3 @@ _logged: Final[set[str]] = set()
 Under ``opentelemetry-instrument`` tracing is initialised twice, which would duplicate
 each warning.
 """
-
-
-def _masked(value: str) -> str:
-    """Mask a value that may be a URL. The ``@`` of a path and the ``?`` of a pattern remain."""
-    may_be_url = "://" in value or "@" in value.partition("/")[0]
-    return mask_credentials(value) if may_be_url else value

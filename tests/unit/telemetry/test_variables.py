@@ -157,6 +157,19 @@ def test_endpoint_password_is_not_logged():
     assert "'ftp://***@h/a?***'" in warnings_for(environ)[0]
 
 
+@pytest.mark.parametrize(
+    ("endpoint", "shown"),
+    [("h:4318?key=s3cret", "h:4318?***"), ("me:123/s3cret@h:4318", "***@h:4318")],
+)
+def test_credentials_of_an_endpoint_without_a_scheme_are_not_shown(endpoint, shown):
+    environ = {
+        "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT": "ftp://h",
+        "OTEL_EXPORTER_OTLP_ENDPOINT": endpoint,
+    }
+
+    assert warnings_for(environ)[0].endswith(f"using {shown} instead")
+
+
 def test_invalid_proxy_warns():
     environ = {"HTTP_PROXY": "socks5://me:s3cret@127.0.0.1:9"}
 

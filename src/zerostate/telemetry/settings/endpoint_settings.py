@@ -52,7 +52,9 @@ def endpoint_setting(
         complete(text)
         return text
 
-    text = settings.pick(_NAME, config.otlp_endpoint, _ENDPOINT, check, default)
+    text = settings.pick(
+        _NAME, config.otlp_endpoint, _ENDPOINT, check, default, is_url=True
+    )
     try:
         url, is_plain = complete(text)
     except (ValueError, ConfigError) as exc:
