@@ -25,6 +25,9 @@ from zerostate.trace_analysis.incidents.grouping.affected import (
     path_to_entry,
 )
 from zerostate.trace_analysis.incidents.grouping.backlogs import delayed_messages
+from zerostate.trace_analysis.incidents.grouping.consequences import (
+    may_occupy_all_workers,
+)
 from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.grouping.groups import groups_of
 from zerostate.trace_analysis.incidents.grouping.last_attempts import last_attempts
@@ -59,7 +62,6 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     BASELINE_S,
     CERTAIN_SHARE,
-    LONG_WAIT_S,
     ONSET_S,
     QUIET_S,
     STALL_S,
@@ -69,8 +71,6 @@ from zerostate.trace_analysis.reading.columns.spans import Array, span_keys
 from zerostate.trace_analysis.reading.origin import Origin
 
 MAX_CAUSES: Final = 5
-
-_MAX_ENDURED_WAITS: Final = 4
 
 
 class Cause(NamedTuple):
@@ -188,19 +188,14 @@ class Episode:
     def may_lead_to_silence(self, start_s: float) -> bool:
         """Return whether this fault can explain why its service's requests stopped at `start_s`.
 
-        It can if it had only just begun, or if it is severe, as when requests hang or most of them
-        fail. Long waits use up a service's workers within a few of them, or not at all.
+        It can if it had only just begun, or if it is severe, as when requests hang or most of them fail.
         """
-        early_s = ONSET_S if self.effect in DELAYS else AFTERMATH_S
-        is_endured = (
-            self.effect in DELAYS
-            and start_s > self.start_s + AFTERMATH_S + _MAX_ENDURED_WAITS * self.time_s
-        )
+        lag_s, is_delay = start_s - self.start_s, self.effect in DELAYS
         return (
-            start_s <= self.start_s + early_s
+            lag_s <= (ONSET_S if is_delay else AFTERMATH_S)
             or self.effect in (Effect.SILENT, Effect.HANGING)
             or self.failed_share >= CERTAIN_SHARE
-            or (self.time_s >= LONG_WAIT_S and not is_endured)
+            or may_occupy_all_workers(self.time_s, lag_s, is_delay=is_delay)
         )
 
 

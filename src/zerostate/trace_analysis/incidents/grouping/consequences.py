@@ -22,6 +22,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     IMMEDIATE_S,
     LONG_WAIT_S,
+    MAX_ENDURED_WAITS,
     MIN_AFFECTED,
     MIN_GAP_RATIO,
     MIN_GAP_S,
@@ -379,18 +380,30 @@ def _explains_silence(
     outlasts = group.end_s > cause.end_s + AFTERMATH_S + _uncertainty_s(group)
     if outlasts and (has_ended or is_unobserved):
         return False
-    if group.server in waiting and cause.loss.delay_s >= MIN_GAP_S:
-        return True  # All its workers wait.
+    lag_s, is_delay = group.start_s - cause.start_s, cause.loss.is_delay
+    is_blocking = may_occupy_all_workers(cause.loss.delay_s, lag_s, is_delay=is_delay)
+    if group.server in waiting and is_blocking:
+        return True
     if group.server == cause.server and cause.loss.main.is_unanswered:
         return True
     # Requests that are only slow would still make their calls.
-    is_only_slow = cause.loss.is_delay and cause.loss.delay_s < LONG_WAIT_S
-    is_with_onset = group.start_s - cause.start_s <= ONSET_S
+    is_only_slow = is_delay and not is_blocking
     return (
-        is_with_onset
+        lag_s <= ONSET_S
         and not is_only_slow
         and group.server in _connected(timeline, waiting)
     )
+
+
+def may_occupy_all_workers(wait_s: float, lag_s: float, *, is_delay: bool) -> bool:
+    """Return whether waits of `wait_s` can explain a silence that starts `lag_s` after the first.
+
+    Long waits use up a service's workers within a few of them, or not at all. But a request
+    that fails after a long timeout may keep its worker, so such failures can add up slowly.
+    """
+    if not is_delay and wait_s >= MIN_GAP_S:
+        return True
+    return wait_s >= LONG_WAIT_S and lag_s <= AFTERMATH_S + MAX_ENDURED_WAITS * wait_s
 
 
 def _connected(timeline: Timeline, names: set[str]) -> set[str]:

@@ -95,6 +95,9 @@ WARM_UP_S: Final = 60
 LONG_WAIT_S: Final = 5.0
 """If usual requests last this long, they may be long polls or streams."""
 
+MAX_ENDURED_WAITS: Final = 4
+"""A service that still responds after this many long waits in a row has enough workers for them."""
+
 HEAVY_TAIL_RATIO: Final = 3
 """Long durations whose 90th percentile is this far above the median depend on their
 input, and consecutive ones are alike. They need this many times the evidence."""

@@ -36,6 +36,32 @@ def test_slow_database_explains_the_silence_of_its_caller():
     assert _blamed(_until_web_stops(time_s=8)) == ["mysql"]
 
 
+def _with_waits(lag_s, **fault):
+    """Return spans in which all queries wait, and web stops `lag_s` after the first."""
+    stop_s, spans = _FAULT_S + lag_s, Recording()
+    for route, end_s in ("web GET /cart", stop_s), ("shop GET /item", stop_s + 200):
+        for at in range(0, end_s, 2):
+            spans.query(route, at, **(fault if at >= _FAULT_S else {}))
+    return spans, stop_s + 200
+
+
+@pytest.mark.parametrize(
+    ("lag_s", "fault", "expected"),
+    [
+        (50, {"time_s": 8}, ["mysql"]),
+        (600, {"time_s": 8}, ["mysql", "web"]),
+        (50, {"time_s": 3}, ["mysql", "web"]),
+        (160, {"time_s": 40}, ["mysql"]),
+        (600, {"time_s": 40}, ["mysql", "web"]),
+        (600, {"time_s": 40, "error": "timeout"}, ["mysql"]),
+    ],
+)
+def test_waits_explain_a_silence_unless_the_caller_has_endured_them(
+    lag_s, fault, expected
+):
+    assert _blamed(*_with_waits(lag_s, **fault)) == expected
+
+
 def test_failures_that_another_caller_sees_later_explain_the_silence():
     spans = _until_web_stops(error="refused")
     for at in range(0, 400, 2):
