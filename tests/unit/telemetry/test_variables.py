@@ -170,6 +170,14 @@ def test_credentials_of_an_endpoint_without_a_scheme_are_not_shown(endpoint, sho
     assert warnings_for(environ)[0].endswith(f"using {shown} instead")
 
 
+def test_password_of_the_jaeger_address_is_not_shown():
+    config = resolve(TelemetryConfig(jaeger_ui="http://me:s3cret@h"), {})
+    assert "http://***@h" in [each.value for each in config.origins]
+
+    with pytest.raises(ConfigError, match=r"jaeger_ui: '\*\*\*@h:1'"):
+        resolve(TelemetryConfig(jaeger_ui="me:s3cret@h:1"), {})
+
+
 def test_invalid_proxy_warns():
     environ = {"HTTP_PROXY": "socks5://me:s3cret@127.0.0.1:9"}
 

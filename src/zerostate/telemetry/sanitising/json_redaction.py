@@ -113,8 +113,8 @@ def redact_json(
             )
         elif is_secret_key(content):
             inner_key = content
-            is_container = text[token.end()] in "{["
-            if start >= secret_end and (start >= schema_end or not is_container):
+            is_object = text[token.end()] == "{"
+            if start >= secret_end and (start >= schema_end or not is_object):
                 value, value_end = DECODER.raw_decode(text, token.end())
                 # In OpenAPI, "/token" is the path of an operation.
                 is_route = content.startswith("/") and isinstance(value, dict)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 from urllib.parse import unquote
 
+from zerostate._base.url_credentials import mask_credentials
 from zerostate.errors import ConfigError
 from zerostate.telemetry.config import BatchConfig, TelemetryConfig
 from zerostate.telemetry.export.destination import DEFAULT_TIMEOUT_S
@@ -288,7 +289,8 @@ def _timeout(config: TelemetryConfig, settings: Settings) -> float:
 def _jaeger_ui(config: TelemetryConfig, settings: Settings) -> str | None:
     url = settings.pick("jaeger_ui", config.jaeger_ui, (), str, None)
     if url is not None and not is_http_url(url):
-        settings.problems.append(f"jaeger_ui: {url!r} is not an http or https URL")
+        shown = mask_credentials(url)
+        settings.problems.append(f"jaeger_ui: {shown!r} is not an http or https URL")
     return url.rstrip("/") if url else None
 
 

@@ -37,6 +37,8 @@ def assert_masks(marked, **options):
         '{"secret" : {"a":[«"b"»,«1»,"",0.5,null]},"c":"d"}',
         '{"token":999,"a_token":«1000»}',
         '{"pass":{"passwords":[«"a"»]}}',
+        '{"passwords":{"pass":«"a"»,"b":«"c"»}}',
+        '{"secret":{"type":"object","properties":{"password":[«"a"»]}}}',
         '{"token":{"count":123,"password":«123»},"count":123}',
         '{"token":{"password":{"value":[«123»]}}}',
         '{"\\u0070wd":«"a"»}',
@@ -81,6 +83,12 @@ def test_secret_is_masked_under_any_number_of_ambiguous_keys(depth):
     nested = '{"pass":' * depth + '{"passwords":[«"a"»]}' + "}" * depth
 
     assert_masks(f'[{nested},"b",{{"pass":"ok"}}]')
+
+
+def test_excessive_nesting_masks_only_the_rest_of_the_outermost_value():
+    deep = '{"pass":' * 400 + '[«"a"»]' + "}" * 400
+
+    assert_masks(f'[{{"pass":[{deep},«"b"»]}},{{"pass":"ok"}},{{"pass":«"c"»}}]')
 
 
 def test_keys_are_ignored_without_names():
