@@ -370,8 +370,10 @@ def _explains_silence(
     """Return whether the fault `cause` explains why the service of `group` has no requests."""
     if cause.is_silence:
         return _stopped_together(cause, group)
-    has_ended = not any(each.is_open for each in cause.symptoms)
-    # Failures also stay open for lack of requests, although nothing shows that they continue.
+    own = [each for each in cause.symptoms if each.series.service == group.server]
+    others = [each for each in cause.symptoms if each.series.service != group.server]
+    # The silent service's symptoms stay open for lack of requests, even after the fault.
+    has_ended = not any(each.is_open for each in others or own)
     is_unobserved = (
         group.server in waiting - {cause.server}
         and not cause.loss.is_delay
@@ -380,7 +382,8 @@ def _explains_silence(
     outlasts = group.end_s > cause.end_s + AFTERMATH_S + _uncertainty_s(group)
     if outlasts and (has_ended or is_unobserved):
         return False
-    lag_s, is_delay = group.start_s - cause.start_s, cause.loss.is_delay
+    is_delay = cause.loss.is_delay
+    lag_s = group.start_s - min(each.start_s for each in own or others)
     is_blocking = may_occupy_all_workers(cause.loss.delay_s, lag_s, is_delay=is_delay)
     if group.server in waiting and is_blocking:
         return True
@@ -389,21 +392,22 @@ def _explains_silence(
     # Requests that are only slow would still make their calls.
     is_only_slow = is_delay and not is_blocking
     return (
-        lag_s <= ONSET_S
+        group.start_s - cause.start_s <= ONSET_S
         and not is_only_slow
         and group.server in _connected(timeline, waiting)
     )
 
 
 def may_occupy_all_workers(wait_s: float, lag_s: float, *, is_delay: bool) -> bool:
-    """Return whether waits of `wait_s` can explain a silence that starts `lag_s` after the first.
+    """Return whether waits of `wait_s` can explain a silence that starts `lag_s` after the first wait.
 
-    Long waits use up a service's workers within a few of them, or not at all. But a request
-    that fails after a long timeout may keep its worker, so such failures can add up slowly.
+    Waits that are shorter than a gap can only be the start of a hang. Longer ones use up a
+    service's workers within a few of them, or not at all. But a request that has timed out
+    may keep its worker, so failures can add up slowly.
     """
-    if not is_delay and wait_s >= MIN_GAP_S:
-        return True
-    return wait_s >= LONG_WAIT_S and lag_s <= AFTERMATH_S + MAX_ENDURED_WAITS * wait_s
+    if wait_s < MIN_GAP_S:
+        return wait_s >= LONG_WAIT_S and lag_s <= ONSET_S
+    return not is_delay or lag_s <= AFTERMATH_S + MAX_ENDURED_WAITS * wait_s
 
 
 def _connected(timeline: Timeline, names: set[str]) -> set[str]:

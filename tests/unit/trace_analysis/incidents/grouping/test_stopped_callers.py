@@ -48,11 +48,12 @@ def _with_waits(lag_s, **fault):
 @pytest.mark.parametrize(
     ("lag_s", "fault", "expected"),
     [
-        (50, {"time_s": 8}, ["mysql"]),
-        (600, {"time_s": 8}, ["mysql", "web"]),
-        (50, {"time_s": 3}, ["mysql", "web"]),
+        (16, {"time_s": 8}, ["mysql"]),
+        (50, {"time_s": 8}, ["mysql", "web"]),
+        (16, {"time_s": 3}, ["mysql", "web"]),
         (160, {"time_s": 40}, ["mysql"]),
         (600, {"time_s": 40}, ["mysql", "web"]),
+        (600, {"time_s": 8, "error": "timeout"}, ["mysql", "web"]),
         (600, {"time_s": 40, "error": "timeout"}, ["mysql"]),
     ],
 )
@@ -60,6 +61,46 @@ def test_waits_explain_a_silence_unless_the_caller_has_endured_them(
     lag_s, fault, expected
 ):
     assert _blamed(*_with_waits(lag_s, **fault)) == expected
+
+
+@pytest.mark.parametrize(("lag_s", "wait_s"), [(10, 8), (70, 40)])
+def test_silence_that_outlasts_the_waits_of_other_callers_is_an_incident(lag_s, wait_s):
+    spans = Recording()
+    for route, end_s in ("web GET /cart", _FAULT_S + lag_s), ("shop GET /item", 900):
+        for at in range(0, end_s, 3):
+            is_slow = _FAULT_S <= at < _FAULT_S + 100
+            spans.query(route, at, wait_s if is_slow else 0.01)
+
+    assert _blamed(spans, 900) == ["mysql", "web"]
+
+
+def test_waits_are_counted_from_those_of_the_silent_service():
+    spans = Recording()
+    for at in range(0, 1000, 3):
+        spans.query("shop GET /item", at, 40 if at >= _FAULT_S else 0.01)
+    for at in range(0, 760, 3):
+        spans.query("web GET /cart", at, 40 if at >= 700 else 0.01)
+
+    assert _blamed(spans, 1000) == ["mysql"]
+
+
+def test_waits_do_not_explain_the_silence_of_an_unrelated_service():
+    spans = Recording().serve("web GET /cart", range(0, _FAULT_S + 50, 2))
+    for at in range(0, _END_S, 2):
+        spans.query("shop GET /item", at, 40 if at >= _FAULT_S else 0.01)
+
+    assert _blamed(spans) == ["mysql", "web"]
+
+
+def test_service_that_stops_after_occasional_long_timeouts_has_one_incident():
+    spans = Recording().serve("shop GET /item", range(0, 1100, 10))
+    for at in range(0, 900, 3):
+        if at >= 600 and at % 15 == 0:
+            spans.add("web GET /cart", at, time_s=35, error="timeout")
+        else:
+            spans.add("web GET /cart", at)
+
+    assert _blamed(spans, 1100) == ["web"]
 
 
 def test_failures_that_another_caller_sees_later_explain_the_silence():
