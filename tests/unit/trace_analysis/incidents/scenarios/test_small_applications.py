@@ -18,7 +18,7 @@ from kit.stack.reasons import (
     slowdown,
     thrown,
 )
-from kit.stack.recording import Recording, http
+from kit.stack.recording import MYSQL, Recording, http
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
 from zerostate.trace_analysis.reading.columns.spans import Spans
@@ -378,6 +378,22 @@ def test_failures_with_one_status_recur_only_with_the_same_exception(later, coun
         )
 
     assert len(examine_all(requests(fields, range(450)))) == count
+
+
+@pytest.mark.parametrize(("later", "count"), [("access denied", 1), ("refused", 2)])
+def test_errors_that_name_one_database_recur_only_with_the_same_message(later, count):
+    spans, database = Recording(), MYSQL | {"server.address": "db", "server.port": 3306}
+    for at in range(450):
+        if at in FAULT or at - 200 in FAULT:
+            message = "access denied" if at in FAULT else later
+            events = [thrown("OperationalError", f"db:3306: {message}")]
+            spans.add("web GET", at, error="", facts=http(500), events=events)
+        else:
+            spans.query("web GET", at, facts=database)
+
+    incidents = examine_all(spans)
+
+    assert ["dependency" in each.reasons for each in incidents] == [True] * count
 
 
 def test_query_finds_a_tenant_whose_name_is_a_number():
