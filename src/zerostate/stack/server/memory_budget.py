@@ -58,7 +58,7 @@ own heap, so a query may be unable to reuse that memory. Half as much suffices w
 budget has no spare memory."""
 
 WATCH_INTERVAL_S: Final = 0.1
-"""Time between checks of the process's growth, during queries or without spare memory."""
+"""Time between checks of the process's growth, during queries or with little spare memory."""
 
 _IDLE_INTERVAL_S: Final = 1
 _RELEASE_INTERVAL_S: Final = 5
@@ -147,13 +147,15 @@ class MemoryBudget:
         await PERIODIC.repeat("memory", self.check, _IDLE_INTERVAL_S)
 
     async def check(self) -> float | None:
-        """Release memory if none is spare, and then return the time until the next check."""
+        """Release memory if little is spare, and then return the time until the next check."""
         spare_bytes = self.spare_bytes()
         surplus_bytes = self._hard_bytes - self.total_bytes
         self.is_exhausted = -spare_bytes > surplus_bytes + self._peak_bytes // 2
-        if spare_bytes >= 0:
+        # `make_room` leaves a busy process just within its budget, and a round of the
+        # evaluation can use up the room for a peak in less than the idle interval.
+        if spare_bytes >= self.scaled(_GROWTH_BYTES):
             return None
-        if monotonic() > self._collected_s + _COLLECTION_INTERVAL_S:
+        if spare_bytes < 0 and monotonic() > self._collected_s + _COLLECTION_INTERVAL_S:
             self._collected_s = monotonic()
             gc.collect()
             if self.ratio < 1:

@@ -85,6 +85,18 @@ def test_growth_without_a_query_is_checked_often_and_released(cache):
     assert 140 * MB < cache.used_bytes <= 150 * MB
 
 
+def test_process_just_within_its_budget_is_checked_often(cache, monkeypatch):
+    collect = Mock()
+    monkeypatch.setattr(memory_budget, "gc", Mock(collect=collect))
+    budget = MemoryBudget()
+    budget.make_room()
+    cached_bytes = cache.used_bytes
+
+    assert asyncio.run(budget.check()) == memory_budget.WATCH_INTERVAL_S
+    assert cache.used_bytes == cached_bytes
+    collect.assert_not_called()
+
+
 def test_a_process_that_stays_large_is_not_trimmed_again(cache, monkeypatch):
     trim = Mock()
     monkeypatch.setattr(memory_budget, "trim_allocators", trim)
