@@ -97,6 +97,21 @@ def test_process_just_within_its_budget_is_checked_often(cache, monkeypatch):
     collect.assert_not_called()
 
 
+@pytest.mark.parametrize(
+    ("limit_mb", "used_mb", "is_watched"),
+    [(600, 410, False), (600, 440, True), (300, 230, False)],
+)
+def test_margin_for_frequent_checks_scales_with_the_budget(
+    monkeypatch, limit_mb, used_mb, is_watched
+):
+    monkeypatch.setattr(memory_budget, "used_bytes", lambda: used_mb * MB)
+    monkeypatch.setattr(memory_budget, "disable_thread_caches", Mock())
+    budget = MemoryBudget()
+    budget.set_limit(limit_mb * MB)
+
+    assert (asyncio.run(budget.check()) is not None) is is_watched
+
+
 def test_a_process_that_stays_large_is_not_trimmed_again(cache, monkeypatch):
     trim = Mock()
     monkeypatch.setattr(memory_budget, "trim_allocators", trim)
