@@ -406,7 +406,7 @@ def may_occupy_all_workers(wait_s: float, lag_s: float, *, is_delay: bool) -> bo
     may keep its worker, so failures can add up slowly.
     """
     if wait_s < MIN_GAP_S:
-        return wait_s >= LONG_WAIT_S and lag_s <= ONSET_S
+        return wait_s >= LONG_WAIT_S and lag_s <= wait_s + ONSET_S
     return not is_delay or lag_s <= AFTERMATH_S + MAX_ENDURED_WAITS * wait_s
 
 

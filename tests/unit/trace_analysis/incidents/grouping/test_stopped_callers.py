@@ -49,6 +49,7 @@ def _with_waits(lag_s, **fault):
     ("lag_s", "fault", "expected"),
     [
         (16, {"time_s": 8}, ["mysql"]),
+        (36, {"time_s": 25}, ["mysql"]),
         (50, {"time_s": 8}, ["mysql", "web"]),
         (16, {"time_s": 3}, ["mysql", "web"]),
         (160, {"time_s": 40}, ["mysql"]),
