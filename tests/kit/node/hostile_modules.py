@@ -35,13 +35,11 @@ def of_functions(count, body):
 
 
 def slow_to_compile(size_bytes=3_000_000):
-    """Return a module of about `size_bytes` that takes a second per MB to compile.
+    """Return a module of about `size_bytes` that takes 3 s per MB to compile on a fast core.
 
-    Each function is many nested blocks with a jump table out of them.
+    Each function is many empty loops, and each loop gets a check of the fuel.
     """
-    depth = 250
-    table = b"\x41\x00\x0e" + leb128(depth) + b"".join(map(leb128, range(depth)))
-    body = b"\x02\x40" * depth + table + leb128(0) + b"\x0b" * depth
+    body = b"\x03\x40\x0b" * 100
     return of_functions(size_bytes // (len(body) + 4), body)
 
 
