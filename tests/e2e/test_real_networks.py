@@ -61,6 +61,8 @@ def test_three_commands_per_host_finish_a_task_across_two_nats(internet):
     assert alice.peers()[bob.peer_id]["relay"] is not None
     assert len(alice.json("channel", "list")["channels"]) == 1
 
+    # Only an executor that has advertised itself can be reported as unreachable.
+    wait_until(lambda: "advertised wasm" in bob.log.read_text())
     with bob.partitioned():
         wait_until(lambda: bob.peer_id not in hub.peers())
         failed, _ = submit(alice, 10, "--queue", "1", check=False)

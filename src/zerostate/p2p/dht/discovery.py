@@ -179,7 +179,11 @@ class Discovery:
             try:
                 peers = await self._dht.provide(capability, is_background=True)
                 listed_by += peers
-                if not peers:
+                if peers:
+                    _logger.info(
+                        "advertised %s; peers that list it: %d", capability, peers
+                    )
+                else:
                     counts["discovery.advertise_failed"] += 1
             except P2PError as exc:
                 counts["discovery.advertise_failed"] += 1
