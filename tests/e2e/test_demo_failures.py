@@ -5,8 +5,7 @@ import hashlib
 import json
 import os
 import signal
-import socket
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager
 from urllib.parse import urlsplit
 
 import pytest
@@ -14,14 +13,13 @@ import wasmtime
 
 from e2e.demo_of_stubs import FAKES
 from e2e.demo_process import TASKS, span_named
+from kit.processes.held_ports import held_ports
 from zerostate._base.failures import failure_of
 from zerostate.cli.demo.fork_server import run_fork_server
 from zerostate.cli.demo.inputs import prepare_task
 from zerostate.cli.demo.network import connect_all, fork_servers, start_network
 from zerostate.cli.demo.plan import (
     CHAIN_PROGRAM,
-    DEFAULT_PORTS,
-    LOOPBACK,
     NetworkPlan,
     Programs,
     chain_spec,
@@ -112,35 +110,22 @@ class Harness:
         return await self._supervisor.start(chain_spec(self._run_dir, port, peer_dirs))
 
 
-@contextmanager
-def _usual_chain_port_taken():
-    """Occupy the default chain port so that the network picks a private one.
-
-    Otherwise the peers could reach another demo's chain after this one is killed.
-    """
-    with socket.socket() as bound:
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        with suppress(OSError):
-            bound.bind((LOOPBACK, DEFAULT_PORTS.chain))
-            bound.listen(1)
-        yield
-
-
 @asynccontextmanager
 async def open_harness(traces, forks):
     """Start the demo network with a stub chain."""
     progress, supervisor = FakeProgress(), Supervisor(*forks)
-    with run_directory() as run_dir:
+    # The chain starts late and is killed, and no other process may take its port meanwhile.
+    with run_directory() as run_dir, held_ports(1) as [chain_port]:
         plan = NetworkPlan(
             peers=3,
             data_dir=traces,
             is_data_dir_explicit=True,
             run_dir=run_dir,
             programs=PROGRAMS,
+            ports={"chain": chain_port},
         )
         try:
-            with _usual_chain_port_taken():
-                network = await start_network(plan, supervisor, progress)
+            network = await start_network(plan, supervisor, progress)
             await connect_all(network)
             yield Harness(run_dir, supervisor, network, progress)
         finally:
