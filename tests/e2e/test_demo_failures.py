@@ -114,7 +114,7 @@ class Harness:
 async def open_harness(traces, forks):
     """Start the demo network with a stub chain."""
     progress, supervisor = FakeProgress(), Supervisor(*forks)
-    # The chain starts late and is killed, and no other process may take its port meanwhile.
+    # No other process may take the chain's port before it starts or after it is killed.
     with run_directory() as run_dir, held_ports(1) as [chain_port]:
         plan = NetworkPlan(
             peers=3,

@@ -152,7 +152,7 @@ class MemoryBudget:
         surplus_bytes = self._hard_bytes - self.total_bytes
         self.is_exhausted = -spare_bytes > surplus_bytes + self._peak_bytes // 2
         # `make_room` leaves a busy process just within its budget, and a round of the
-        # evaluation can use up the room for a peak in less than the idle interval.
+        # evaluation can use up the memory kept for peaks in less than the idle interval.
         if spare_bytes >= self.scaled(_GROWTH_BYTES):
             return None
         if spare_bytes < 0 and monotonic() > self._collected_s + _COLLECTION_INTERVAL_S:

@@ -47,7 +47,7 @@ _TOKEN: Final = re.compile(rf"({STRING})(\s*+:\s*+)?|-?\d[\d.eE+-]*+")
 _STRUCTURE: Final = re.compile(rf"({STRING})\s*+:\s*+({STRING})?|{STRING}|[{{}}]")
 
 
-class _SecretTexts:
+class _SecretStrings:
     """The values of ambiguous keys and of pairs, in which only strings can be secret."""
 
     def __init__(self, document: str) -> None:
@@ -91,7 +91,7 @@ def redact_json(
     is_secret_key = cache(lambda key: names is not None and names.matches_member(key))
     is_ambiguous = cache(lambda key: names is not None and is_ambiguous_name(key))
     pair_values = _secret_pair_values(text, names) if names else set()
-    texts = _SecretTexts(text)
+    strings = _SecretStrings(text)
     ranges = sorted(matches, reverse=True)
     parts, copied = [], 0
     secret_key, secret_end, schema_end = "", 0, 0
@@ -109,7 +109,11 @@ def redact_json(
                 _is_crossed(ranges, start, end)
                 or (start < secret_end and _is_secret(secret_key, raw, content))
                 or (start < secret_end and _is_secret(inner_key, raw, content))
-                or (start < texts.end and raw[0] == '"' and not is_placeholder(content))
+                or (
+                    start < strings.end
+                    and raw[0] == '"'
+                    and not is_placeholder(content)
+                )
             )
         elif is_secret_key(content):
             inner_key = content
@@ -123,7 +127,7 @@ def redact_json(
                 else:
                     secret_key, secret_end = content, value_end
         elif start in pair_values or is_ambiguous(content):
-            texts.inspect(content, token.end(), is_pair=start in pair_values)
+            strings.inspect(content, token.end(), is_pair=start in pair_values)
         if is_masked:
             count_masked()
             new = _MASK

@@ -188,7 +188,7 @@ class Episode:
     def may_lead_to_silence(self, start_s: float) -> bool:
         """Return whether this fault can explain why its service's requests stopped at `start_s`.
 
-        It can if it had only just begun, or if it is severe, as when requests hang or most of them fail.
+        It can if it had only just started, or if it is severe, as when requests hang or most of them fail.
         """
         lag_s, is_delay = start_s - self.start_s, self.effect in DELAYS
         return (

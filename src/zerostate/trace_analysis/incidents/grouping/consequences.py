@@ -401,9 +401,9 @@ def _explains_silence(
 def may_occupy_all_workers(wait_s: float, lag_s: float, *, is_delay: bool) -> bool:
     """Return whether waits of `wait_s` can explain a silence that starts `lag_s` after the first wait.
 
-    Waits that are shorter than a gap can only be the start of a hang. Longer ones use up a
-    service's workers within a few of them, or not at all. But a request that has timed out
-    may keep its worker, so failures can add up slowly.
+    Waits below the shortest detectable silence can only be the start of a hang. Longer ones
+    use up a service's workers within a few of them, or not at all. But a request that has timed
+    out may keep its worker, so failures can add up slowly.
     """
     if wait_s < MIN_GAP_S:
         return wait_s >= LONG_WAIT_S and lag_s <= wait_s + ONSET_S

@@ -32,7 +32,7 @@ _MAX_ESCALATION_S: Final = 1_800
 
 _WEAK_REASONS: Final = ("log", "instance", "version", "dependency")
 """These do not identify a fault. The first three vary between its episodes, and the last
-only says where an error arose, which is the same for all faults of that dependency."""
+only indicates where an error arose, which is the same for all faults of that dependency."""
 
 
 def assemble(
