@@ -48,6 +48,8 @@ class _Outcome:
     nonce: int
     net: Minor
     cooperative: bool
+    share: Minor
+    """The amount that the settlement credited to this peer."""
 
 
 @final
@@ -148,7 +150,8 @@ class Settler:
                     with tracer.trace_settled_batch(channel_id, batch):
                         await self._mark_settled(batch)
                 await self._mark_settled(paid[:MAX_LINKS])
-                settlement = _settlement(channel_id, outcome, await self._try_claim())
+                claimed = await self._claim_share(outcome)
+                settlement = _settlement(channel_id, outcome, claimed)
                 try:
                     await self._save(channel_id, settlement, outcome.nonce)
                 finally:
@@ -169,7 +172,10 @@ class Settler:
             receipt = await self._ctx.transact(channel_id, send(), _is_settled)
             on_chain = await self._ctx.contract_state(channel_id)
             if receipt is not None:
-                return _Outcome(receipt, on_chain.nonce, on_chain.net, cooperative)
+                share = self._share(on_chain, on_chain.net)
+                return _Outcome(
+                    receipt, on_chain.nonce, on_chain.net, cooperative, share
+                )
         return await self._external_outcome(on_chain)
 
     async def _external_outcome(self, on_chain: OnChainChannel) -> _Outcome:
@@ -183,7 +189,13 @@ class Settler:
             raise ChainError(
                 f"settlement {event.tx_hash} of {on_chain.channel_id} was dropped by a reorg"
             )
-        return _Outcome(receipt, fact.nonce, fact.net, fact.cooperative)
+        share = self._share(on_chain, fact.net)
+        return _Outcome(receipt, fact.nonce, fact.net, fact.cooperative, share)
+
+    def _share(self, on_chain: OnChainChannel, net: Minor) -> Minor:
+        if on_chain.payer == self._ctx.party.key.address:
+            return Minor(on_chain.deposit_payer - on_chain.withdrawn_payer - net)
+        return Minor(on_chain.deposit_payee - on_chain.withdrawn_payee + net)
 
     async def withdrawn_event(self, channel_id: ChannelId, nonce: int) -> ChainEvent:
         """Return the event of withdrawal `nonce`, or of a later one that includes it.
@@ -207,13 +219,37 @@ class Settler:
 
         return await find_event(self._ctx.chain, is_match)
 
-    async def _try_claim(self) -> Minor:
-        """Try to claim our funds; a failure does not affect the settlement."""
+    async def _claim_share(self, outcome: _Outcome) -> Minor:
+        """Claim our share of a settlement and return it, or 0 if it is still unclaimed.
+
+        A claim takes the account's balance from all channels, so one for a withdrawal or
+        another settlement may have included the share. A failure does not affect the
+        settlement.
+        """
         try:
-            return await self.claim()
+            has_claimed = await self.claim() > 0
+            if outcome.share and not has_claimed:
+                has_claimed = await self._has_claimed_since(outcome.receipt)
         except ChainError as exc:
             _log.warning("channel settled, but claiming the funds failed: %s", exc)
             return Minor(0)
+        return outcome.share if has_claimed else Minor(0)
+
+    async def _has_claimed_since(self, receipt: TxReceipt) -> bool:
+        """Return whether this account has claimed its balance after a transaction.
+
+        An empty balance does not prove that, because the RPC node may lag behind.
+        """
+        owner = self._ctx.party.key.address
+
+        def is_match(event: ChainEvent) -> bool:
+            if isinstance(event.fact, Claimed):
+                return event.fact.owner == owner
+            return event.tx_hash == receipt.tx_hash
+
+        latest = await find_event(self._ctx.chain, is_match)
+        is_claim = isinstance(latest.fact, Claimed)
+        return is_claim and latest.block.number >= receipt.block.number
 
     async def claim_outstanding(self) -> None:
         """Retry claims that failed at settlement time.

@@ -1,4 +1,6 @@
-"""Settlement when a party cannot claim its share yet."""
+"""Settlement when a party cannot claim its share yet, or another claim includes it."""
+
+from dataclasses import replace
 
 import pytest
 import trio
@@ -8,6 +10,7 @@ from zerostate.errors import InsufficientGasError
 from zerostate.payment.channel import watcher
 from zerostate.payment.channel.settlement import Settler, _any_unclaimed
 from zerostate.payment.store.payment_store import PaymentStore
+from zerostate.units import Minor
 
 
 @pytest.fixture
@@ -53,6 +56,70 @@ async def test_channel_is_settled_even_if_claim_fails(world):
         assert settled.attributes["channel.id"] == channel_id
         view = await pair.view("payee", channel_id)
         assert view.settlement.claimed == 0
+
+
+async def test_share_is_reported_if_another_claim_has_paid_it_out(world, monkeypatch):
+    ensure_settled = Settler._ensure_settled
+
+    async def settle_then_claim(settler, *arguments, **options):
+        outcome = await ensure_settled(settler, *arguments, **options)
+        await settler.claim()
+        return outcome
+
+    monkeypatch.setattr(Settler, "_ensure_settled", settle_then_claim)
+    async with world.started() as pair:
+        channel_id = await pair.open(1000)
+        await pair.pay(channel_id, 250)
+        await pair.payer.withdraw(channel_id, to_payee=Minor(7), to_payer=Minor(20))
+        payers = await pair.payer.close(channel_id)
+        async with pair.watching("payee"):
+            await pair.until("payee", channel_id, "settled")
+
+        payees = (await pair.view("payee", channel_id)).settlement
+        assert (payers.claimed, payees.claimed) == (730, 243)
+
+
+async def test_share_excludes_the_unclaimed_funds_of_other_channels(world):
+    async with world.started() as pair:
+        first = await pair.open(500)
+        without_gas(pair.chains["payer"])
+        await pair.payer.close(first)
+        pair.chains["payer"].before = lambda _name: None
+        second = await pair.open(1000)
+        await pair.pay(second, 250)
+
+        settlement = await pair.payer.close(second)
+
+        assert (settlement.claimed, world.claimable("payer")) == (750, 0)
+
+
+@pytest.mark.parametrize("shows_settlement", [True, False])
+async def test_share_is_unclaimed_if_a_lagging_node_reports_no_balance(
+    world, monkeypatch, shows_settlement
+):
+    async with world.started() as pair:
+        chain = pair.chains["payer"]
+        await pair.payer.close(await pair.open(500))
+        channel_id = await pair.open(1000)
+        await pair.pay(channel_id, 250)
+        earlier_head, events = await chain.head(), chain.events
+
+        async def no_balance(_owner):
+            if not shows_settlement:
+                monkeypatch.setattr(chain, "events", earlier_events)
+            return Minor(0)
+
+        async def earlier_events(since, *, depth):
+            page = await events(since, depth=depth)
+            newest = earlier_head.block.number
+            kept = tuple(each for each in page.events if each.block.number <= newest)
+            return replace(page, events=kept)
+
+        monkeypatch.setattr(chain, "claimable", no_balance)
+
+        settlement = await pair.payer.close(channel_id)
+
+        assert (settlement.claimed, world.claimable("payer")) == (0, 750)
 
 
 @pytest.mark.usefixtures("without_reorg_checks")
