@@ -193,6 +193,17 @@ class Database:
         if is_busy:
             raise StoreUnavailableError(f"{self._path} is being read by a backup")
 
+    def rebuild(self) -> None:
+        """Rewrite the file, so that nothing remains of deleted rows.
+
+        Despite ``secure_delete``, SQLite leaves stale copies of rows in the unused parts
+        of pages when it rebalances a table.
+        """
+        # This fails during a backup, in which every attempt would add a copy to the log.
+        self.scrub()
+        self.rows("VACUUM")
+        self.scrub()
+
     def size_bytes(self) -> int:
         """Return the size of the file and its write-ahead log, without waiting for a writer."""
         total_bytes = 0

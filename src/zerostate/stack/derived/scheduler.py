@@ -190,7 +190,7 @@ class Scheduler:
         """
         for consumer in self._consumers:
             await consumer.erase_deleted()
-        await asyncio.to_thread(self._data.database.scrub)
+        await asyncio.to_thread(self._data.database.rebuild)
 
 
 def _can_progress(consumers: Sequence[Consumer]) -> bool:

@@ -124,6 +124,7 @@ class Evaluator(Consumer):
         """
         self._must_erase_text = True
         await self._finish_erasure()
+        await asyncio.to_thread(self.data.database.rebuild)
         await asyncio.to_thread(self.data.database.remove_damaged_files)
 
     async def _finish_erasure(self) -> None:
