@@ -323,6 +323,7 @@ def test_notified_outage_is_still_notified_during_a_minor_incident(seed):
 
 
 @_seeded(27)
+@example(seed=14_232)
 def test_faults_of_unconnected_services_do_not_share_an_incident(seed):
     rng = random.Random(seed)
     scenario = rng.choice([with_unrelated_fault, with_simultaneous_fault])(

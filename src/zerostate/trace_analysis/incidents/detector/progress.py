@@ -3,6 +3,7 @@
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import Final
 
 import numpy as np
 
@@ -14,6 +15,11 @@ from zerostate.trace_analysis.incidents.detector.records import (
     Progress,
     Status,
     track_hash,
+)
+from zerostate.trace_analysis.incidents.detector.recovery import (
+    current_odds,
+    has_recovered,
+    odds_of,
 )
 from zerostate.trace_analysis.incidents.detector.replacements import replacement_s
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
@@ -30,6 +36,8 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, min_rise, scale_of
 from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.reading.columns.spans import Array
+
+_MIN_LENGTH_S: Final = 1e-6
 
 
 def abnormal_of(
@@ -105,17 +113,13 @@ def open_change(
     def locate(
         is_during: Array, is_before: Array
     ) -> tuple[float, float, tuple[float, float]]:
-        """Return the change's most likely start, its share of abnormal observations, and its odds.
-
-        The odds are the log-likelihood ratios of an abnormal and of a normal observation.
-        """
+        """Return the change's most likely start, its share of abnormal observations, and its odds."""
         weights = cells["weight"].astype(float) * is_known / unit
         usual = (weights[is_before & is_abnormal].sum() + 0.5) / (
             weights[is_before].sum() + 1
         )
         share = weights[is_during & is_abnormal].sum() / weights[is_during].sum()
-        rise = max(share - usual, (1 - usual) * min(share, min_rise(track, step_s)))
-        odds = math.log1p(rise / 2 / usual), math.log1p(-rise / 2 / (1 - usual))
+        odds = odds_of(share, usual, min_rise(track, step_s))
         # Within a step, the normal cells are taken to precede the abnormal ones.
         order = np.lexsort((cells["start_s"], is_abnormal, cells["start_s"] // step_s))[
             ::-1
@@ -153,16 +157,17 @@ def open_change(
     seen_s = float(last_starts_s(window).max())
     named = sorted(exceptions, key=series.__getitem__)
     is_certain = share >= thresholds.CERTAIN_SHARE
-    return Change(
+    change = Change(
         track=track,
         step_s=step_s,
         start_s=start_s,
         alarm_s=alarm_s,
-        checkpoints=(_with_hits(Progress(alarm_s + step_s, 0, 0, seen_s), hits),),
+        checkpoints=(Progress(alarm_s + step_s, 0, 0, seen_s),),
         usual_gap_s=baseline_s / int(usual["count"].sum()),
         level=level,
         limits=tuple((series[code], exceptions[code]) for code in named),
         odds=(odds[0] / float(unit), odds[1] / float(unit)),
+        unit_weight=float(unit),
         recovery=thresholds.RECOVERY_EVIDENCE
         if is_certain
         else thresholds.PARTIAL_RECOVERY_EVIDENCE,
@@ -171,6 +176,14 @@ def open_change(
         is_sampled=bool(unit > 1),
         share=float(share),
     )
+    return _begun(change, hits, cells[is_known & ~is_abnormal])
+
+
+def _begun(change: Change, hits: Array, others: Array) -> Change:
+    """Count the first observations of a new change."""
+    normal = others[_can_show_health(change, others)]
+    first = _with_hits(change.progress, hits, normal, change.start_s)
+    return replace(change, checkpoints=(first,))
 
 
 def _lowest_relevant_level(scale: Scale, usual_level: float, abnormal: Array) -> int:
@@ -195,15 +208,30 @@ def _frozen(cells: Array, named: list[int]) -> bytes:
     return merge_cells(cells, 1).tobytes()
 
 
-def _with_hits(progress: Progress, hits: Array) -> Progress:
-    """Update the end time and the counts of an ongoing change with newly seen abnormal requests."""
+def _weight_after(cells: Array, at_s: float) -> float:
+    """Return the weight of the observations after `at_s`, taking those of a row to be evenly spaced."""
+    last_s = last_starts_s(cells)
+    lengths_s = np.maximum(last_s - cells["start_s"], _MIN_LENGTH_S)
+    return float(cells["weight"] @ np.clip((last_s - at_s) / lengths_s, 0, 1))
+
+
+def _with_hits(
+    progress: Progress, hits: Array, normal: Array, start_s: float
+) -> Progress:
+    """Extend a change that began at `start_s` to new abnormal observations, amid `normal` ones."""
     weights, last_s = hits["weight"].astype(float), last_starts_s(hits)
+    later_normal = _weight_after(normal, last_s.max())
+    added_normal = _weight_after(normal, start_s) - later_normal
     is_timed = (hits["is_timed"] > 0) & (hits["level"] < MAX_LEVEL)
     return progress._replace(
         last_s=float(last_s.max()),
         end_s=max(progress.end_s, float((last_s + hits["time_s"]).max())),
         weight=progress.weight + progress.later_weight + float(weights.sum()),
         later_weight=0,
+        normal_weight=progress.normal_weight
+        + progress.later_normal_weight
+        + added_normal,
+        later_normal_weight=later_normal,
         recent_s=quantile(hits["time_s"][is_timed], weights[is_timed])
         or progress.recent_s,
     )
@@ -243,15 +271,17 @@ def follow(change: Change, cells: Array, batch: StepBatch) -> list[Change]:
         cells["start_s"] // step_s, return_index=True, return_inverse=True
     )
     bounds = np.append(firsts, len(cells)).tolist()
+    is_healthy = ~is_abnormal & _can_show_health(change, cells)
     hits, others = (
         np.bincount(groups, cells["weight"] * mask).tolist()
-        for mask in (is_abnormal, ~is_abnormal & _can_show_health(change, cells))
+        for mask in (is_abnormal, is_healthy)
     )
     gains = np.bincount(groups, _worsening(change, cells, is_abnormal)).tolist()
     seen_s = (
         np.maximum.reduceat(last_starts_s(cells), firsts).tolist() if len(cells) else []
     )
     later: list[Progress] = []
+    odds = current_odds(change, progress)
     for at, step in enumerate(steps.tolist()):
         own = slice(bounds[at], bounds[at + 1])
         worsening = max(0, progress.worsening + gains[at])
@@ -262,22 +292,26 @@ def follow(change: Change, cells: Array, batch: StepBatch) -> list[Change]:
                 _successor(change, cells[own], is_abnormal[own]),
             ]
         # Within a step, the abnormal cells are taken to precede the normal ones.
-        recovery = max(0, progress.recovery - hits[at] * change.odds[0])
+        recovery = max(0, progress.recovery - hits[at] * odds[0])
         if hits[at] and not recovery:
-            progress = _with_hits(progress, cells[own][is_abnormal[own]])
+            abnormal, normal = cells[own][is_abnormal[own]], cells[own][is_healthy[own]]
+            progress = _with_hits(progress, abnormal, normal, change.start_s)
+            odds = current_odds(change, progress)
         else:
-            progress = progress._replace(later_weight=progress.later_weight + hits[at])
-        recovery -= others[at] * change.odds[1]
+            progress = progress._replace(
+                later_weight=progress.later_weight + hits[at],
+                later_normal_weight=progress.later_normal_weight + others[at],
+            )
+        progress = progress._replace(recovery=recovery - others[at] * odds[1])
         # Other requests prove no recovery while abnormal ones are still waiting.
         busy_s = progress.end_s if is_slowdown else progress.last_s
         is_quiet = seen_s[at] - busy_s > max(thresholds.QUIET_S, step_s)
         status = Status.ADOPTED if progress.last_s >= adopted_s else Status.ONGOING
-        if is_quiet and recovery >= change.recovery:
+        if is_quiet and has_recovered(change, progress):
             status = Status.RECOVERED
         progress = progress._replace(
             at_s=(step + 1) * step_s,
             seen_s=seen_s[at],
-            recovery=recovery,
             status=status,
             worsening=worsening,
         )
@@ -325,10 +359,8 @@ def _successor(change: Change, cells: Array, is_abnormal: Array) -> Change:
     hits, step_s = cells[is_abnormal], change.step_s
     alarm_s = float(cells["start_s"][0] // step_s * step_s)
     first = Progress(alarm_s + step_s, 0, 0, float(last_starts_s(cells).max()))
-    return replace(
-        change,
-        start_s=float(hits["start_s"][0]),
-        alarm_s=alarm_s,
-        checkpoints=(_with_hits(first, hits),),
-        share=1,
+    start_s = float(hits["start_s"][0])
+    new = replace(
+        change, start_s=start_s, alarm_s=alarm_s, checkpoints=(first,), share=1
     )
+    return _begun(new, hits, cells[~is_abnormal])

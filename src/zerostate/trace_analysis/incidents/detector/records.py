@@ -113,6 +113,8 @@ class Progress(NamedTuple):
         recovery: The log-likelihood ratio that the change ended at `last_s`.
         recent_s: The mean time of the latest abnormal observations.
         worsening: The log-likelihood ratio that far more requests fail than at first.
+        normal_weight: The sampling weight of the normal observations up to `last_s`.
+        later_normal_weight: That of later ones.
     """
 
     at_s: float
@@ -125,6 +127,8 @@ class Progress(NamedTuple):
     recent_s: float = 0
     status: Status = Status.ONGOING
     worsening: float = 0
+    normal_weight: float = 0
+    later_normal_weight: float = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,8 +140,9 @@ class Change:
     Attributes:
         alarm_s: The start of the step in which the evidence became sufficient.
         level: The lowest abnormal level, for the series that are not in `limits`.
-        odds: The log-likelihood ratios of an abnormal and a normal unit of weight.
-        recovery: The evidence of health that ends the change.
+        odds: The log-likelihood ratios of an abnormal and a normal unit of weight, at the alarm.
+        unit_weight: The mean sampling weight of the abnormal observations at the alarm.
+        recovery: The evidence of health that ends the change, unless its effect is an outcome.
         baseline: Its histogram, as rows of `CELL`, covering `baseline_s`.
         usual_gap_s: The usual time between observations.
         share: The share of abnormal observations at the alarm.
@@ -161,6 +166,7 @@ class Change:
     level: int = IGNORED
     limits: tuple[tuple[Series, int], ...] = ()
     odds: tuple[float, float] = (0, 0)
+    unit_weight: float = 1
     recovery: float = 0
     baseline: bytes = b""
     baseline_s: float = 0

@@ -88,7 +88,7 @@ def _change(signal=Signal.OWN, effect=Effect.SLOW):
         step_s=10,
         start_s=100,
         alarm_s=110,
-        checkpoints=(Progress(120, 119, 119, 119),),
+        checkpoints=(Progress(120, 119, 119, 119, weight=20),),
         usual_gap_s=1,
     )
 

@@ -1,0 +1,63 @@
+"""The evidence that a change has ended, given the share of observations that it affects.
+
+An alarm may rest on a few failures, whose share is far from the true one. The share of failed
+or rejected requests is therefore estimated from the whole change so far. Other changes keep the
+share of their alarm: a busy host delays some requests long after a fault, and an estimate that
+included them would keep the change open.
+"""
+
+import math
+
+from zerostate.trace_analysis.incidents.detector.records import Change, Progress
+from zerostate.trace_analysis.incidents.measure.tracks import OUTCOMES, min_rise
+from zerostate.trace_analysis.incidents.shared.thresholds import MAX_PAUSE_CHANCE
+
+
+def odds_of(share: float, usual: float, least_rise: float) -> tuple[float, float]:
+    """Return the log-likelihood ratios of an abnormal and of a normal observation.
+
+    They compare the `usual` share of abnormal observations with one that is halfway to
+    `share`, because a fault's severity varies.
+    """
+    rise = max(share - usual, (1 - usual) * min(share, least_rise))
+    return math.log1p(rise / 2 / usual), math.log1p(-rise / 2 / (1 - usual))
+
+
+def current_odds(change: Change, progress: Progress) -> tuple[float, float]:
+    """Return a change's log-likelihood ratios at `progress`, per unit of sampling weight."""
+    if change.track.effect not in OUTCOMES:
+        return change.odds
+    share = progress.weight / (progress.weight + progress.normal_weight)
+    least_rise = min_rise(change.track, change.step_s)
+    abnormal, normal = odds_of(share, _usual_share(change), least_rise)
+    return abnormal / change.unit_weight, normal / change.unit_weight
+
+
+def has_recovered(change: Change, progress: Progress) -> bool:
+    """Return whether the observations after `progress.last_s` show that a change has ended."""
+    if change.track.effect not in OUTCOMES:
+        return progress.recovery >= change.recovery
+    abnormal_odds, normal_odds = current_odds(change, progress)
+    # Each later failure cancels the successes that have as much evidence.
+    cancelled = progress.later_weight * abnormal_odds / -normal_odds
+    pause = (progress.later_normal_weight - cancelled) / change.unit_weight
+    abnormal = max(1, progress.weight / change.unit_weight)
+    return pause >= _unlikely_pause(
+        abnormal, progress.normal_weight / change.unit_weight
+    )
+
+
+def _usual_share(change: Change) -> float:
+    """Return the share of abnormal observations in the baseline, by inverting `odds_of`."""
+    gain, loss = (abs(math.expm1(each * change.unit_weight)) for each in change.odds)
+    return loss / (gain + loss)
+
+
+def _unlikely_pause(abnormal: float, normal: float) -> float:
+    """Return the number of consecutive normal observations that a lasting change rarely has.
+
+    With Jeffreys' prior for the share, the chance of `m` of them is at most
+    ``(1 + m / scale) ** -(abnormal + 0.5)``. Every abnormal observation starts such a trial.
+    """
+    scale = normal + (abnormal + 0.5) / 2
+    return scale * math.expm1(math.log(abnormal / MAX_PAUSE_CHANCE) / (abnormal + 0.5))
