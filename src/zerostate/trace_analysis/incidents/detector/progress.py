@@ -176,10 +176,10 @@ def open_change(
         is_sampled=bool(unit > 1),
         share=float(share),
     )
-    return _begun(change, hits, cells[is_known & ~is_abnormal])
+    return _with_first_counts(change, hits, cells[is_known & ~is_abnormal])
 
 
-def _begun(change: Change, hits: Array, others: Array) -> Change:
+def _with_first_counts(change: Change, hits: Array, others: Array) -> Change:
     """Count the first observations of a new change."""
     normal = others[_can_show_health(change, others)]
     first = _with_hits(change.progress, hits, normal, change.start_s)
@@ -218,7 +218,7 @@ def _weight_after(cells: Array, at_s: float) -> float:
 def _with_hits(
     progress: Progress, hits: Array, normal: Array, start_s: float
 ) -> Progress:
-    """Extend a change that began at `start_s` to new abnormal observations, amid `normal` ones."""
+    """Extend a change that started at `start_s` to new abnormal observations, amid `normal` ones."""
     weights, last_s = hits["weight"].astype(float), last_starts_s(hits)
     later_normal = _weight_after(normal, last_s.max())
     added_normal = _weight_after(normal, start_s) - later_normal
@@ -363,4 +363,4 @@ def _successor(change: Change, cells: Array, is_abnormal: Array) -> Change:
     new = replace(
         change, start_s=start_s, alarm_s=alarm_s, checkpoints=(first,), share=1
     )
-    return _begun(new, hits, cells[~is_abnormal])
+    return _with_first_counts(new, hits, cells[~is_abnormal])
