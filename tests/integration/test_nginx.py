@@ -9,7 +9,8 @@ import pytest
 
 from kit.export.certificates import make_certificates
 from kit.page.spans import TASK_ID, sample_traces, send
-from kit.processes.proxies import free_port, nginx
+from kit.processes.held_ports import held_ports
+from kit.processes.proxies import nginx
 from kit.processes.stack import StackProcess
 from zerostate.cli.main import main
 from zerostate.stack.access.token_file import add_token
@@ -17,8 +18,14 @@ from zerostate.stack.access.token_file import add_token
 pytestmark = pytest.mark.e2e
 
 
-def test_sign_in_and_cli_work_under_a_sub_path(tmp_path, monkeypatch, capsys):
-    certificates, port = make_certificates(tmp_path), free_port()
+@pytest.fixture
+def port():
+    with held_ports(1) as [held]:
+        yield held
+
+
+def test_sign_in_and_cli_work_under_a_sub_path(tmp_path, port, monkeypatch, capsys):
+    certificates = make_certificates(tmp_path)
     origin, data = f"https://127.0.0.1:{port}", tmp_path / "data"
     token = add_token(data, "anna", ["read"])
     expired = add_token(data, "old", ["read"], datetime(2020, 1, 1, tzinfo=UTC))
@@ -51,9 +58,9 @@ def test_sign_in_and_cli_work_under_a_sub_path(tmp_path, monkeypatch, capsys):
 
 
 def test_cli_sends_a_password_and_a_token_and_prints_neither(
-    tmp_path, monkeypatch, capsys
+    tmp_path, port, monkeypatch, capsys
 ):
-    certificates, port = make_certificates(tmp_path), free_port()
+    certificates = make_certificates(tmp_path)
     token = add_token(tmp_path / "data", "anna", ["read"])
     env = {"ZEROSTATE_PUBLIC_URL": f"https://ops.example:{port}/traces"}
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", str(certificates.ca))

@@ -10,14 +10,21 @@ from playwright.sync_api import expect
 
 from kit.export.certificates import make_certificates
 from kit.page.spans import TASK_ID, sample_traces, send
-from kit.processes.proxies import free_port, nginx
+from kit.processes.held_ports import held_ports
+from kit.processes.proxies import nginx
 from kit.processes.stack import StackProcess
 
 
 @pytest.fixture
-def proxied(tmp_path):
+def port():
+    with held_ports(1) as [held]:
+        yield held
+
+
+@pytest.fixture
+def proxied(tmp_path, port):
     """Yield the public URL, a token and the CA certificate."""
-    certificates, port = make_certificates(tmp_path), free_port()
+    certificates = make_certificates(tmp_path)
     # Not a loopback name, so the stack requires a token.
     env = {"ZEROSTATE_PUBLIC_URL": f"https://ops.example:{port}/traces"}
     with StackProcess(tmp_path / "data", env=env) as stack:

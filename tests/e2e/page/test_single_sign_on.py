@@ -11,8 +11,9 @@ from playwright.sync_api import expect
 
 from kit.export.certificates import make_certificates
 from kit.page.spans import TASK_ID, sample_traces, send
+from kit.processes.held_ports import held_ports
 from kit.processes.openid_provider import EMAIL, openid_provider
-from kit.processes.proxies import free_port, nginx, oauth2_proxy
+from kit.processes.proxies import nginx, oauth2_proxy
 from kit.processes.stack import StackProcess
 from zerostate.stack.access.token_file import add_token
 
@@ -28,9 +29,15 @@ ZIPKIN_SPAN = {
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory):
+def port():
+    with held_ports(1) as [held]:
+        yield held
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory, port):
     directory = tmp_path_factory.mktemp("sso")
-    certificates, port = make_certificates(directory), free_port()
+    certificates = make_certificates(directory)
     origin = f"https://127.0.0.1:{port}"
     env = {
         "ZEROSTATE_PUBLIC_URL": f"{origin}/traces",

@@ -11,8 +11,8 @@ def held_ports(count: int) -> Iterator[list[int]]:
 
     A port that is probed and released can be assigned to another process before the server
     starts, or while it restarts. Linux never assigns a bound port automatically, but a
-    server
-    with SO_REUSEADDR can still listen on it, because the reserving socket does not listen.
+    server with SO_REUSEADDR can still listen on it, because the reserving socket does not
+    listen.
     """
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
