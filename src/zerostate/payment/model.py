@@ -50,7 +50,7 @@ class Settlement:
     """Total paid on the channel."""
 
     claimed: Minor
-    """This peer's share of the settlement in wei, or 0 if its first attempt to claim it failed."""
+    """This peer's share of the settlement in wei, or 0 if the claim had to be retried later."""
 
     trace_id: str
     """Id of the settlement's trace; empty if it was not traced."""

@@ -171,8 +171,9 @@ class Settler:
         if on_chain.status is not ChannelStatus.SETTLED:
             receipt = await self._ctx.transact(channel_id, send(), _is_settled)
             on_chain = await self._ctx.contract_state(channel_id)
-            if receipt is not None:
-                share = self._share(on_chain, on_chain.net)
+            # A lagging node may still return the state before the transaction.
+            if receipt is not None and _is_settled(on_chain):
+                share = self._share(on_chain)
                 return _Outcome(
                     receipt, on_chain.nonce, on_chain.net, cooperative, share
                 )
@@ -189,13 +190,16 @@ class Settler:
             raise ChainError(
                 f"settlement {event.tx_hash} of {on_chain.channel_id} was dropped by a reorg"
             )
-        share = self._share(on_chain, fact.net)
+        share = fact.to_payer if self._is_payer(on_chain) else fact.to_payee
         return _Outcome(receipt, fact.nonce, fact.net, fact.cooperative, share)
 
-    def _share(self, on_chain: OnChainChannel, net: Minor) -> Minor:
-        if on_chain.payer == self._ctx.party.key.address:
-            return Minor(on_chain.deposit_payer - on_chain.withdrawn_payer - net)
-        return Minor(on_chain.deposit_payee - on_chain.withdrawn_payee + net)
+    def _is_payer(self, on_chain: OnChainChannel) -> bool:
+        return on_chain.payer == self._ctx.party.key.address
+
+    def _share(self, settled: OnChainChannel) -> Minor:
+        if self._is_payer(settled):
+            return Minor(settled.deposit_payer - settled.withdrawn_payer - settled.net)
+        return Minor(settled.deposit_payee - settled.withdrawn_payee + settled.net)
 
     async def withdrawn_event(self, channel_id: ChannelId, nonce: int) -> ChainEvent:
         """Return the event of withdrawal `nonce`, or of a later one that includes it.
@@ -243,6 +247,8 @@ class Settler:
         owner = self._ctx.party.key.address
 
         def is_match(event: ChainEvent) -> bool:
+            if event.block.number < receipt.block.number:
+                return True  # Earlier blocks need not be searched.
             if isinstance(event.fact, Claimed):
                 return event.fact.owner == owner
             return event.tx_hash == receipt.tx_hash

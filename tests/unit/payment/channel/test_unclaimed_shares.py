@@ -1,6 +1,7 @@
 """Settlement when a party cannot claim its share yet, or another claim includes it."""
 
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -8,6 +9,7 @@ import trio
 from kit.payment.chain_parties import MemoryWorld
 from zerostate.errors import InsufficientGasError
 from zerostate.payment.channel import watcher
+from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.settlement import Settler, _any_unclaimed
 from zerostate.payment.store.payment_store import PaymentStore
 from zerostate.units import Minor
@@ -91,6 +93,46 @@ async def test_share_excludes_the_unclaimed_funds_of_other_channels(world):
         settlement = await pair.payer.close(second)
 
         assert (settlement.claimed, world.claimable("payer")) == (750, 0)
+
+
+async def test_share_is_right_if_a_lagging_node_returns_the_state_before_the_close(
+    world,
+):
+    async with world.started() as pair:
+        channel_id = await pair.open(1000)
+        await pair.pay(channel_id, 250)
+        chain, earlier = pair.chains["payer"], world.on_chain(channel_id)
+        transact = pair.payer._watcher._ctx.transact
+
+        async def lag_once(*_arguments, **_options):
+            del chain.channel
+            return earlier
+
+        async def transact_then_lag(*arguments):
+            receipt = await transact(*arguments)
+            chain.channel = lag_once
+            return receipt
+
+        with patch.object(ChannelContext, "transact", staticmethod(transact_then_lag)):
+            settlement = await pair.payer.close(channel_id)
+
+        assert (settlement.net, settlement.claimed) == (250, 750)
+
+
+async def test_claim_of_the_other_party_does_not_count(world):
+    async with world.started() as pair:
+        channel_id = await pair.open(1000)
+        await pair.pay(channel_id, 250)
+        await pair.payer.close(channel_id)
+
+        async def no_balance(_owner):
+            return Minor(0)
+
+        pair.chains["payee"].claimable = no_balance
+        async with pair.watching("payee"):
+            await pair.until("payee", channel_id, "settled")
+
+        assert (await pair.view("payee", channel_id)).settlement.claimed == 0
 
 
 @pytest.mark.parametrize("shows_settlement", [True, False])
