@@ -199,10 +199,13 @@ class Database:
         Despite ``secure_delete``, SQLite leaves stale copies of rows in the unused parts
         of pages when it rebalances a table.
         """
-        # This fails during a backup, in which every attempt would add a copy to the log.
+        # Fail early during a backup: each VACUUM would add a copy of the file to the log.
         self.scrub()
-        self.rows("VACUUM")
-        self.scrub()
+        try:
+            self.rows("VACUUM")
+        finally:
+            # A failed attempt would otherwise keep the last space of a full disk.
+            self.scrub()
 
     def size_bytes(self) -> int:
         """Return the size of the file and its write-ahead log, without waiting for a writer."""

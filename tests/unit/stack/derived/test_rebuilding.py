@@ -1,6 +1,8 @@
 """A deletion leaves no stale copies of rows in the pages of `incidents.db`."""
 
 import asyncio
+import sqlite3
+from contextlib import closing
 from operator import attrgetter
 
 import pytest
@@ -8,6 +10,8 @@ import pytest
 from kit.stack.deletion import files_with
 from kit.stack.incidents import watched
 from kit.stack.recording import Recording
+from zerostate.errors import StoreUnavailableError
+from zerostate.stack.derived.database import INCIDENTS_FILE, Database
 
 
 def _leave_stale_copy(database, text):
@@ -40,3 +44,40 @@ def test_step_of_a_deletion_removes_stale_copies(step):
             assert files_with(stack.directory, "alice") == []
 
     asyncio.run(run())
+
+
+def _log_bytes(directory):
+    return (directory / f"{INCIDENTS_FILE}-wal").stat().st_size
+
+
+def test_rebuild_during_a_backup_does_not_grow_the_log(tmp_path):
+    with (
+        closing(Database(tmp_path)) as database,
+        closing(sqlite3.connect(tmp_path / INCIDENTS_FILE)) as backup,
+    ):
+        database.rows("PRAGMA busy_timeout = 0")
+        backup.execute("begin")
+        backup.execute("select * from facts").fetchall()
+        logged_bytes = _log_bytes(tmp_path)
+
+        with pytest.raises(StoreUnavailableError, match="being read by a backup"):
+            database.rebuild()
+
+        assert _log_bytes(tmp_path) == logged_bytes
+
+
+def test_failed_rebuild_releases_the_space_of_the_log(tmp_path, monkeypatch):
+    rows = Database.rows
+
+    def fail_after_writing(database, statement):
+        result = rows(database, statement)
+        if statement == "VACUUM":
+            raise StoreUnavailableError("database or disk is full")
+        return result
+
+    monkeypatch.setattr(Database, "rows", fail_after_writing)
+    with closing(Database(tmp_path)) as database:
+        with pytest.raises(StoreUnavailableError, match="disk is full"):
+            database.rebuild()
+
+        assert _log_bytes(tmp_path) == 0
