@@ -10,7 +10,6 @@ Any other change, also to a value of an enumeration or to the array types `CELL`
 `MESSAGE`, needs a new `FORMAT_VERSION` and a migration in `database`.
 """
 
-import math
 import zlib
 from functools import cache
 from inspect import signature
@@ -119,22 +118,8 @@ class _Change(_Map):
     is_expired: bool = False
     is_nested: bool = False
     traced_calls: tuple[_Series, ...] = ()
-    unit_weight: float = 0
-
-    def __post_init__(self) -> None:
-        # Earlier versions did not count normal observations, but the odds imply them.
-        if self.unit_weight:
-            return
-        abnormal_odds, normal_odds = self.odds
-        self.unit_weight = 1
-        if not normal_odds:
-            return
-        if self.is_sampled:
-            self.unit_weight = max(1, math.log1p(-self.share / 2) / normal_odds)
-        for each in self.checkpoints:
-            each.normal_weight = each.weight * (1 - self.share) / self.share
-            evidence = each.recovery + each.later_weight * abnormal_odds
-            each.later_normal_weight = evidence / -normal_odds
+    unit_weight: float = 1
+    updates_share: bool = False
 
 
 class _Query(_Array):

@@ -4,7 +4,7 @@ import gzip
 import sqlite3
 import zlib
 from contextlib import closing
-from dataclasses import dataclass, is_dataclass, replace
+from dataclasses import dataclass, is_dataclass
 from enum import Enum
 from itertools import count
 from types import UnionType
@@ -18,8 +18,7 @@ from zerostate.stack.derived import records
 from zerostate.stack.incidents.explanations import _Charted, _Explained
 from zerostate.stack.incidents.stored_holds import HoldRecord
 from zerostate.stack.incidents.surveys import _Survey
-from zerostate.trace_analysis.incidents.detector.records import Change, Progress
-from zerostate.trace_analysis.incidents.detector.recovery import odds_of
+from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.detector.replay import Position
 from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
 from zerostate.trace_analysis.incidents.measure.summaries import CELL, MESSAGE
@@ -172,25 +171,3 @@ def test_incident_without_reported_failures_is_read():
     assert (
         records.decode_record("incidents", records.pack(row), IncidentRecord) == record
     )
-
-
-@pytest.mark.parametrize("unit_weight", [1, 10])
-def test_normal_observations_of_an_earlier_change_are_inferred(unit_weight):
-    abnormal_odds, normal_odds = (e / unit_weight for e in odds_of(0.2, 0.001, 0.05))
-    evidence = -(60 * normal_odds + abnormal_odds) * unit_weight
-    progress = Progress(20, 9, 9, 19, 10 * unit_weight, unit_weight, evidence)
-    change = replace(
-        example(Change, count(2)),
-        checkpoints=(progress,),
-        odds=(abnormal_odds, normal_odds),
-        share=0.2,
-        is_sampled=unit_weight > 1,
-    )
-    row = records.unpack(records.encode_record("changes", change), dict)
-    del row["unit_weight"], row["checkpoints"][0][-2:]
-
-    read = records.decode_record("changes", records.pack(row), Change)
-
-    assert read.unit_weight == pytest.approx(unit_weight, rel=0.01)
-    assert read.progress.normal_weight == pytest.approx(40 * unit_weight)
-    assert read.progress.later_normal_weight == pytest.approx(60 * unit_weight)

@@ -33,7 +33,12 @@ from zerostate.trace_analysis.incidents.measure.summaries import (
     last_starts_s,
     merge_cells,
 )
-from zerostate.trace_analysis.incidents.measure.tracks import Effect, min_rise, scale_of
+from zerostate.trace_analysis.incidents.measure.tracks import (
+    OUTCOMES,
+    Effect,
+    min_rise,
+    scale_of,
+)
 from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.reading.columns.spans import Array
 
@@ -168,6 +173,7 @@ def open_change(
         limits=tuple((series[code], exceptions[code]) for code in named),
         odds=(odds[0] / float(unit), odds[1] / float(unit)),
         unit_weight=float(unit),
+        updates_share=track.effect in OUTCOMES,
         recovery=thresholds.RECOVERY_EVIDENCE
         if is_certain
         else thresholds.PARTIAL_RECOVERY_EVIDENCE,
@@ -176,13 +182,8 @@ def open_change(
         is_sampled=bool(unit > 1),
         share=float(share),
     )
-    return _with_first_counts(change, hits, cells[is_known & ~is_abnormal])
-
-
-def _with_first_counts(change: Change, hits: Array, others: Array) -> Change:
-    """Count the first observations of a new change."""
-    normal = others[_can_show_health(change, others)]
-    first = _with_hits(change.progress, hits, normal, change.start_s)
+    is_healthy = is_known & ~is_abnormal & _can_show_health(change, cells)
+    first = _with_hits(change.progress, hits, cells[is_healthy], start_s)
     return replace(change, checkpoints=(first,))
 
 
@@ -212,13 +213,17 @@ def _weight_after(cells: Array, at_s: float) -> float:
     """Return the weight of the observations after `at_s`, taking those of a row to be evenly spaced."""
     last_s = last_starts_s(cells)
     lengths_s = np.maximum(last_s - cells["start_s"], _MIN_LENGTH_S)
-    return float(cells["weight"] @ np.clip((last_s - at_s) / lengths_s, 0, 1))
+    # A replay must get the same sum, although its rows may have another order.
+    return math.fsum(cells["weight"] * np.clip((last_s - at_s) / lengths_s, 0, 1))
 
 
 def _with_hits(
     progress: Progress, hits: Array, normal: Array, start_s: float
 ) -> Progress:
-    """Extend a change that started at `start_s` to new abnormal observations, amid `normal` ones."""
+    """Extend a change that started at `start_s` to new abnormal observations.
+
+    The `normal` observations of the same time are counted as before or after the last of them.
+    """
     weights, last_s = hits["weight"].astype(float), last_starts_s(hits)
     later_normal = _weight_after(normal, last_s.max())
     added_normal = _weight_after(normal, start_s) - later_normal
@@ -354,13 +359,17 @@ def _successor(change: Change, cells: Array, is_abnormal: Array) -> Change:
     """Return the new change that begins when occasional failures turn into frequent ones.
 
     It starts at the first of these failures, and is compared with the same healthy time as
-    `change`.
+    `change`. It also keeps the odds, because the occasional failures may outlast the others.
     """
     hits, step_s = cells[is_abnormal], change.step_s
     alarm_s = float(cells["start_s"][0] // step_s * step_s)
     first = Progress(alarm_s + step_s, 0, 0, float(last_starts_s(cells).max()))
     start_s = float(hits["start_s"][0])
-    new = replace(
-        change, start_s=start_s, alarm_s=alarm_s, checkpoints=(first,), share=1
+    return replace(
+        change,
+        start_s=start_s,
+        alarm_s=alarm_s,
+        checkpoints=(_with_hits(first, hits, cells[~is_abnormal], start_s),),
+        share=1,
+        updates_share=False,
     )
-    return _with_first_counts(new, hits, cells[~is_abnormal])

@@ -142,7 +142,8 @@ class Change:
         level: The lowest abnormal level, for the series that are not in `limits`.
         odds: The log-likelihood ratios of an abnormal and a normal unit of weight, at the alarm.
         unit_weight: The mean sampling weight of the abnormal observations at the alarm.
-        recovery: The evidence of health that ends the change, unless its effect is an outcome.
+        recovery: The evidence of health that ends the change, unless `updates_share` is set.
+        updates_share: Whether recovery is judged by the share in the whole change so far.
         baseline: Its histogram, as rows of `CELL`, covering `baseline_s`.
         usual_gap_s: The usual time between observations.
         share: The share of abnormal observations at the alarm.
@@ -168,6 +169,7 @@ class Change:
     odds: tuple[float, float] = (0, 0)
     unit_weight: float = 1
     recovery: float = 0
+    updates_share: bool = False
     baseline: bytes = b""
     baseline_s: float = 0
     is_sampled: bool = False

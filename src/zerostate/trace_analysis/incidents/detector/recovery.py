@@ -9,7 +9,7 @@ included them would keep the change open.
 import math
 
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress
-from zerostate.trace_analysis.incidents.measure.tracks import OUTCOMES, min_rise
+from zerostate.trace_analysis.incidents.measure.tracks import min_rise
 from zerostate.trace_analysis.incidents.shared.thresholds import MAX_PAUSE_CHANCE
 
 
@@ -25,9 +25,9 @@ def odds_of(share: float, usual: float, least_rise: float) -> tuple[float, float
 
 def current_odds(change: Change, progress: Progress) -> tuple[float, float]:
     """Return a change's log-likelihood ratios at `progress`, per unit of sampling weight."""
-    if change.track.effect not in OUTCOMES:
+    if not change.updates_share:
         return change.odds
-    share = progress.weight / (progress.weight + progress.normal_weight)
+    share = _share(change, progress)
     least_rise = min_rise(change.track, change.step_s)
     abnormal, normal = odds_of(share, _usual_share(change), least_rise)
     return abnormal / change.unit_weight, normal / change.unit_weight
@@ -35,15 +35,24 @@ def current_odds(change: Change, progress: Progress) -> tuple[float, float]:
 
 def has_recovered(change: Change, progress: Progress) -> bool:
     """Return whether the observations after `progress.last_s` show that a change has ended."""
-    if change.track.effect not in OUTCOMES:
+    if not change.updates_share:
         return progress.recovery >= change.recovery
     abnormal_odds, normal_odds = current_odds(change, progress)
     # Each later failure cancels the successes that have as much evidence.
     cancelled = progress.later_weight * abnormal_odds / -normal_odds
     pause = (progress.later_normal_weight - cancelled) / change.unit_weight
     abnormal = max(1, progress.weight / change.unit_weight)
-    return pause >= _unlikely_pause(
-        abnormal, progress.normal_weight / change.unit_weight
+    return pause >= _unlikely_pause(abnormal, _share(change, progress))
+
+
+def _share(change: Change, progress: Progress) -> float:
+    """Return the share of abnormal observations in a change, or in its start if that is lower.
+
+    A fault that has worsened may return to its first severity.
+    """
+    return min(
+        each.weight / (each.weight + each.normal_weight)
+        for each in (change.checkpoints[0], progress)
     )
 
 
@@ -53,11 +62,13 @@ def _usual_share(change: Change) -> float:
     return loss / (gain + loss)
 
 
-def _unlikely_pause(abnormal: float, normal: float) -> float:
+def _unlikely_pause(abnormal: float, share: float) -> float:
     """Return the number of consecutive normal observations that a lasting change rarely has.
 
     With Jeffreys' prior for the share, the chance of `m` of them is at most
-    ``(1 + m / scale) ** -(abnormal + 0.5)``. Every abnormal observation starts such a trial.
+    ``(1 + m / scale) ** -(abnormal + 0.5)``. A pause can follow every abnormal observation, so
+    that chance is multiplied by their number.
     """
+    normal = abnormal / share - abnormal
     scale = normal + (abnormal + 0.5) / 2
     return scale * math.expm1(math.log(abnormal / MAX_PAUSE_CHANCE) / (abnormal + 0.5))

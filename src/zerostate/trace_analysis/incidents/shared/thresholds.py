@@ -109,8 +109,8 @@ PARTIAL_RECOVERY_EVIDENCE: Final = 5.0
 small share of the requests has long pauses by chance, so it needs more."""
 
 MAX_PAUSE_CHANCE: Final = 0.01
-"""Failures and rejections instead end after `QUIET_S` and a run of successes that they would
-have at most this chance to contain if they continued."""
+"""Failures and rejections instead end after `QUIET_S` and a run of successes. If the fault
+continued, so long a run would have at most this probability."""
 
 ADOPTION_S: Final = DAY_S
 """A slowdown that lasts this long becomes the baseline. Failures and outages never do."""

@@ -1,10 +1,11 @@
 """Tests of when failures count as ended, depending on the share of requests that fail."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
 
-from kit.stack.incidents import briefs
+from kit.stack.incidents import briefs, watched
 from kit.stack.recording import Recording, http
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress
 from zerostate.trace_analysis.incidents.detector.recovery import (
@@ -20,14 +21,19 @@ _HEALTHY = 300
 _START_S = _HEALTHY * _GAP_S
 
 
-def _incidents(outcomes, weight=1):
-    """Return the incidents of a healthy past, followed by failures (x) and successes (.)."""
-    spans, outcomes = Recording(), "." * _HEALTHY + outcomes
-    for number, outcome in enumerate(outcomes):
+def _requests(outcomes, weight=1):
+    """Return a healthy past, followed by failures (x), successes (.) and rejections (r)."""
+    spans = Recording()
+    for number, outcome in enumerate("." * _HEALTHY + outcomes):
         error = "KeyError" if outcome == "x" else None
         facts = http({"x": 500, ".": 200, "r": 401}[outcome])
         spans.add("web GET", number * _GAP_S, error=error, facts=facts, weight=weight)
-    return briefs(spans.incidents(len(outcomes) * _GAP_S))
+    return spans
+
+
+def _incidents(outcomes, weight=1):
+    end_s = _START_S + len(outcomes) * _GAP_S
+    return briefs(_requests(outcomes, weight).incidents(end_s))
 
 
 def _statuses(outcomes, weight=1):
@@ -51,15 +57,57 @@ def test_pause_does_not_end_a_fault_whose_first_requests_all_failed():
     assert _incidents(outcomes) == [("web", "ongoing", _START_S, None, 21, 21)]
 
 
+@pytest.mark.parametrize(
+    ("mild", "pause"), [("x..." * 12, 15), ("x." * 12, 9)], ids=["fourth", "half"]
+)
+def test_pause_does_not_end_a_fault_that_was_an_outage_in_between(mild, pause):
+    statuses = _statuses(mild + "x" * 300 + mild + "x" + "." * pause)
+
+    assert statuses[-1] == "ongoing"
+
+
 def test_rejected_requests_do_not_lower_the_share_of_failures():
     assert _statuses("xrrr" * 20 + "." * 15) == ["recovered"]
 
 
-def _change(effect=Effect.FAILING, unit_weight=1):
+def _changes(outcomes, checks):
+    """Return the failing changes after evaluations at the given numbers of outcomes."""
+    spans = _requests(outcomes)
+
+    async def run():
+        async with watched() as stack:
+            for count in checks:
+                now_s = _START_S + count * _GAP_S
+                await stack.store.write(spans.batch(stack.clock.now_s, now_s))
+                await stack.body(now_s)
+            changes = stack.listing.evaluator.results.changes
+            return {each for each in changes if each.track.effect is Effect.FAILING}
+
+    return asyncio.run(run())
+
+
+def test_changes_do_not_depend_on_the_times_of_evaluation():
+    outcomes = "xxxx" + "..x...x....x" * 8 + "." * 8
+
+    at_once = _changes(outcomes, [len(outcomes)])
+
+    assert at_once
+    assert _changes(outcomes, [8, 60, 90, len(outcomes)]) == at_once
+
+
+def test_only_successes_are_counted_as_normal_at_the_alarm():
+    changes = _changes("xr." * 10, [30])
+
+    first = [each.checkpoints[0] for each in changes]
+    assert first
+    assert all(each.normal_weight == each.weight - 1 for each in first)
+
+
+def _change(unit_weight=1):
     """Return a change whose alarm saw only abnormal observations, against the usual 1 %."""
     abnormal, normal = odds_of(1, 0.01, 0.05)
     return Change(
-        track=Track(Series("", "web", "GET", Signal.OWN, "web", "web"), effect),
+        track=Track(Series("", "web", "GET", Signal.OWN, "web", "web"), Effect.FAILING),
         step_s=10,
         start_s=0,
         alarm_s=0,
@@ -68,6 +116,7 @@ def _change(effect=Effect.FAILING, unit_weight=1):
         odds=(abnormal / unit_weight, normal / unit_weight),
         unit_weight=unit_weight,
         recovery=3,
+        updates_share=True,
     )
 
 
@@ -92,10 +141,20 @@ def test_later_failure_cancels_successes():
     )
 
 
-def test_slowdown_keeps_the_share_of_its_alarm():
-    change = _change(Effect.SLOW)
+def test_change_without_updates_keeps_the_odds_of_its_alarm():
+    change = replace(_change(), updates_share=False)
     progress = change.progress._replace(normal_weight=1_000, recovery=3)
 
     assert current_odds(change, progress) == change.odds
     assert has_recovered(change, progress)
     assert not has_recovered(replace(change, recovery=5), progress)
+
+
+def test_rare_later_delays_do_not_prolong_a_slowdown():
+    spans, delays = Recording(), "." * _HEALTHY + "sss." * 2 + "s...." * 8 + "." * 8
+    for number, delay in enumerate(delays):
+        spans.add("web GET", number * _GAP_S, 3 if delay == "s" else 0.02)
+
+    [incident] = spans.incidents(len(delays) * _GAP_S)
+
+    assert incident["status"] == "recovered"
