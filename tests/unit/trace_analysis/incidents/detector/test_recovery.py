@@ -89,10 +89,10 @@ def _changes(outcomes, checks):
 def test_changes_do_not_depend_on_the_times_of_evaluation():
     outcomes = "xxxx" + "..x...x....x" * 8 + "." * 8
 
-    at_once = _changes(outcomes, [len(outcomes)])
+    imported = _changes(outcomes, [len(outcomes)])
 
-    assert at_once
-    assert _changes(outcomes, [8, 60, 90, len(outcomes)]) == at_once
+    assert imported
+    assert _changes(outcomes, [8, 60, 90, len(outcomes)]) == imported
 
 
 def test_only_successes_are_counted_as_normal_at_the_alarm():
