@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 import trio
 
-from kit.payment.chain_parties import MemoryWorld
+from kit.payment.chain_parties import WINDOW_S, MemoryWorld
 from zerostate.errors import InsufficientGasError
 from zerostate.payment.channel import watcher
 from zerostate.payment.channel.context import ChannelContext
@@ -81,6 +81,20 @@ async def test_share_is_reported_if_another_claim_has_paid_it_out(world, monkeyp
         assert (payers.claimed, payees.claimed) == (730, 243)
 
 
+async def test_share_of_a_payee_that_settles_excludes_its_withdrawals(world):
+    async with world.started() as pair:
+        channel_id = await pair.open(1000)
+        await pair.pay(channel_id, 250)
+        await pair.payer.withdraw(channel_id, to_payee=Minor(7), to_payer=Minor(20))
+        # The payer is not watching, so the close is unilateral.
+        await pair.payee.close(channel_id)
+        await world.travel(WINDOW_S + 1)
+
+        settlement = await pair.payee.settle(channel_id)
+
+        assert (settlement.net, settlement.claimed) == (250, 243)
+
+
 async def test_share_excludes_the_unclaimed_funds_of_other_channels(world):
     async with world.started() as pair:
         first = await pair.open(500)
@@ -141,9 +155,10 @@ async def test_share_is_unclaimed_if_a_lagging_node_reports_no_balance(
 ):
     async with world.started() as pair:
         chain = pair.chains["payer"]
-        await pair.payer.close(await pair.open(500))
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
+        # The claim for this withdrawal is the last event before the settlement.
+        await pair.payer.withdraw(channel_id, to_payee=Minor(0), to_payer=Minor(20))
         earlier_head, events = await chain.head(), chain.events
 
         async def no_balance(_owner):
@@ -161,7 +176,7 @@ async def test_share_is_unclaimed_if_a_lagging_node_reports_no_balance(
 
         settlement = await pair.payer.close(channel_id)
 
-        assert (settlement.claimed, world.claimable("payer")) == (0, 750)
+        assert (settlement.claimed, world.claimable("payer")) == (0, 730)
 
 
 @pytest.mark.usefixtures("without_reorg_checks")
