@@ -46,6 +46,25 @@ def test_step_of_a_deletion_removes_stale_copies(step):
     asyncio.run(run())
 
 
+def test_erase_history_removes_damaged_files_even_if_the_rebuild_fails(monkeypatch):
+    def fail(_database):
+        raise StoreUnavailableError("database or disk is full")
+
+    async def run():
+        async with watched(Recording().serve("web GET", range(10)).batch()) as stack:
+            await stack.body(60)
+            damaged = stack.directory / f"{INCIDENTS_FILE}.damaged-1"
+            damaged.touch()
+
+            with pytest.raises(StoreUnavailableError, match="disk is full"):
+                await stack.analyses.evaluator.erase_history()
+
+            assert not damaged.exists()
+
+    monkeypatch.setattr(Database, "rebuild", fail)
+    asyncio.run(run())
+
+
 def _log_bytes(directory):
     return (directory / f"{INCIDENTS_FILE}-wal").stat().st_size
 

@@ -171,3 +171,13 @@ def test_incident_without_reported_failures_is_read():
     assert (
         records.decode_record("incidents", records.pack(row), IncidentRecord) == record
     )
+
+
+def test_change_without_counts_of_successes_keeps_the_odds_of_its_alarm():
+    content = records.encode_record("changes", example(Change, count(2)))
+    row = records.unpack(content, dict)
+    del row["unit_weight"], row["updates_share"]
+
+    change = records.decode_record("changes", records.pack(row), Change)
+
+    assert not change.updates_share
