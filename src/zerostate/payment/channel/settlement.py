@@ -33,7 +33,7 @@ from zerostate.payment.chain.follower import find_event
 from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.lifecycle import Phase, Settle, SignedFinal
 from zerostate.payment.model import Settlement
-from zerostate.payment.store.rows import any_live
+from zerostate.payment.store.rows import Role, any_live
 from zerostate.payment.tracing import MAX_LINKS, PaidTask
 from zerostate.telemetry import TraceCarrier
 from zerostate.units import Minor
@@ -137,7 +137,7 @@ class Settler:
             tracer = ctx.party.tracer
             with tracer.trace_settlement(channel_id, channel.peer_id, paid) as span:
                 outcome = await self._ensure_settled(
-                    channel_id, send, cooperative=cooperative
+                    channel_id, channel.role, send, cooperative=cooperative
                 )
                 tracer.record_settlement(
                     span,
@@ -163,6 +163,7 @@ class Settler:
     async def _ensure_settled(
         self,
         channel_id: ChannelId,
+        role: Role,
         send: Callable[[], Awaitable[TxReceipt]],
         *,
         cooperative: bool,
@@ -173,33 +174,25 @@ class Settler:
             on_chain = await self._ctx.contract_state(channel_id)
             # A lagging node may still return the state before the transaction.
             if receipt is not None and _is_settled(on_chain):
-                share = self._share(on_chain)
+                share = _share(on_chain, role)
                 return _Outcome(
                     receipt, on_chain.nonce, on_chain.net, cooperative, share
                 )
-        return await self._external_outcome(on_chain)
+        return await self._external_outcome(channel_id, role)
 
-    async def _external_outcome(self, on_chain: OnChainChannel) -> _Outcome:
-        await self._ctx.wait_confirmed(on_chain.channel_id, _is_settled)
+    async def _external_outcome(self, channel_id: ChannelId, role: Role) -> _Outcome:
+        await self._ctx.wait_confirmed(channel_id, _is_settled)
         event = await self._find_event(
-            on_chain.channel_id, lambda fact: isinstance(fact, Settled)
+            channel_id, lambda fact: isinstance(fact, Settled)
         )
         fact, chain = event.fact, self._ctx.chain
         receipt = await chain.receipt(event.tx_hash)
         if receipt is None or not isinstance(fact, Settled):
             raise ChainError(
-                f"settlement {event.tx_hash} of {on_chain.channel_id} was dropped by a reorg"
+                f"settlement {event.tx_hash} of {channel_id} was dropped by a reorg"
             )
-        share = fact.to_payer if self._is_payer(on_chain) else fact.to_payee
+        share = fact.to_payer if role is Role.PAYER else fact.to_payee
         return _Outcome(receipt, fact.nonce, fact.net, fact.cooperative, share)
-
-    def _is_payer(self, on_chain: OnChainChannel) -> bool:
-        return on_chain.payer == self._ctx.party.key.address
-
-    def _share(self, settled: OnChainChannel) -> Minor:
-        if self._is_payer(settled):
-            return Minor(settled.deposit_payer - settled.withdrawn_payer - settled.net)
-        return Minor(settled.deposit_payee - settled.withdrawn_payee + settled.net)
 
     async def withdrawn_event(self, channel_id: ChannelId, nonce: int) -> ChainEvent:
         """Return the event of withdrawal `nonce`, or of a later one that includes it.
@@ -378,6 +371,12 @@ class ReorgMonitor:
             _log.warning("resent %s, which was dropped by a reorg", tx_hash)
         if dropped:
             self._dropped_at = (await chain.head()).block.number
+
+
+def _share(settled: OnChainChannel, role: Role) -> Minor:
+    if role is Role.PAYER:
+        return Minor(settled.deposit_payer - settled.withdrawn_payer - settled.net)
+    return Minor(settled.deposit_payee - settled.withdrawn_payee + settled.net)
 
 
 def _is_settled(channel: OnChainChannel) -> bool:

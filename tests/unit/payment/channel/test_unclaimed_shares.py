@@ -109,13 +109,15 @@ async def test_share_excludes_the_unclaimed_funds_of_other_channels(world):
         assert (settlement.claimed, world.claimable("payer")) == (750, 0)
 
 
+@pytest.mark.parametrize("knows_channel", [True, False])
 async def test_share_is_right_if_a_lagging_node_returns_the_state_before_the_close(
-    world,
+    world, tmp_path, knows_channel
 ):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
         await pair.pay(channel_id, 250)
-        chain, earlier = pair.chains["payer"], world.on_chain(channel_id)
+        lagging = world if knows_channel else MemoryWorld(tmp_path)
+        chain, earlier = pair.chains["payer"], lagging.on_chain(channel_id)
         transact = pair.payer._watcher._ctx.transact
 
         async def lag_once(*_arguments, **_options):
