@@ -181,7 +181,7 @@ def test_counters_follow_late_spans_and_deletions(with_store, tmp_path, monkeypa
 
             deletion = await deletion_of(store, f'{{ span.db.statement = "{SECRET}" }}')
             await run_deletion(store, tmp_path, deletion)
-            await analyses.scheduler.erase_deleted()
+            await analyses.erase_deleted(erases_history=False)
             del written[-2:]
             assert not files_with(directory, "secret_table")
             await check_each_stage(store, analyses)

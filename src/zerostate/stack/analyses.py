@@ -1,7 +1,9 @@
 """The assembly of all kinds of derived data on one change feed and one scheduler."""
 
+import asyncio
 from typing import Final, final
 
+from zerostate.stack.derived.consumer import with_repair
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.readings import Readings
 from zerostate.stack.derived.scheduler import Scheduler
@@ -35,3 +37,23 @@ class Analyses:
             urgent=[self.evaluator, self.errors.history],
             deferred=[self.requests, self.statements, self.findings],
         )
+
+    async def erase_deleted(self, *, erases_history: bool) -> None:
+        """Remove everything that was derived from deleted telemetry, also from the file.
+
+        With `erases_history`, also remove what cannot be searched because its telemetry has
+        expired.
+
+        Raises:
+            ZeroStateError: A query or a write failed.
+        """
+
+        async def erase() -> None:
+            await self.scheduler.erase_deleted()
+            if erases_history:
+                await self.evaluator.erase_history()
+                await self.errors.history.erase_history()
+            await asyncio.to_thread(self.data.database.rebuild)
+
+        # The rebuild reads every page, so it can find damage that no round would.
+        await with_repair(erase, self.evaluator)

@@ -97,10 +97,8 @@ async def _erase_triage(triage: TriageStore, intent: Intent) -> None:
 
 
 async def _erase_derived(derived: StoredAnalyses, intent: Intent) -> None:
-    await derived.analyses.scheduler.erase_deleted()
-    if intent.erases_history and not intent.passes:
-        await derived.analyses.evaluator.erase_history()
-        await derived.analyses.errors.history.erase_history()
+    erases_history = intent.erases_history and not intent.passes
+    await derived.analyses.erase_deleted(erases_history=erases_history)
 
 
 def unused_files(config: StackConfig, alerting: Alerting | None) -> Iterator[str]:

@@ -183,14 +183,14 @@ class Scheduler:
             listener.set()
 
     async def erase_deleted(self) -> None:
-        """Remove everything that was derived from deleted telemetry, also from the file.
+        """Remove everything that was derived from deleted telemetry.
 
         Raises:
             ZeroStateError: A query or a write failed.
         """
         for consumer in self._consumers:
             await consumer.erase_deleted()
-        await asyncio.to_thread(self._data.database.rebuild)
+        await asyncio.to_thread(self._data.database.scrub)
 
 
 def _can_progress(consumers: Sequence[Consumer]) -> bool:

@@ -290,7 +290,7 @@ class ErrorTable:
                 "update or replace errors set version = ''"  # noqa: S608  # constants
                 f" where version not in (select version {live})"
             )
-        self._database.rebuild()
+        self._database.scrub()
 
 
 def _by_group(rows: Iterable[Iterable[object]]) -> dict[str, list[Occurrences]]:

@@ -125,7 +125,6 @@ class Evaluator(Consumer):
         self._must_erase_text = True
         await self._finish_erasure()
         await asyncio.to_thread(self.data.database.remove_damaged_files)
-        await asyncio.to_thread(self.data.database.rebuild)
 
     async def _finish_erasure(self) -> None:
         erasures = self._erasures

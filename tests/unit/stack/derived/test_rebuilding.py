@@ -3,7 +3,6 @@
 import asyncio
 import sqlite3
 from contextlib import closing
-from operator import attrgetter
 
 import pytest
 
@@ -24,24 +23,49 @@ def _leave_stale_copy(database, text):
     database.scrub()
 
 
-@pytest.mark.parametrize(
-    "step",
-    [
-        "scheduler.erase_deleted",
-        "evaluator.erase_history",
-        "errors.history.erase_history",
-    ],
-)
-def test_step_of_a_deletion_removes_stale_copies(step):
+@pytest.mark.parametrize("erases_history", [False, True])
+def test_deletion_removes_stale_copies(erases_history):
     async def run():
         async with watched(Recording().serve("web GET", range(10)).batch()) as stack:
             await stack.body(60)
             _leave_stale_copy(stack.analyses.data.database, "alice")
             assert files_with(stack.directory, "alice") == ["incidents.db"]
 
-            await attrgetter(step)(stack.analyses)()
+            await stack.analyses.erase_deleted(erases_history=erases_history)
 
             assert files_with(stack.directory, "alice") == []
+
+    asyncio.run(run())
+
+
+def _damage_an_unused_table(stack):
+    database = stack.analyses.data.database
+    database.rows("create table notes(text)")
+    [(page,)] = database.rows("select rootpage from sqlite_master where name = 'notes'")
+    [(page_bytes,)] = database.rows("PRAGMA page_size")
+    stack.analyses.data.close()
+    with (stack.directory / INCIDENTS_FILE).open("r+b") as file:
+        file.seek((page - 1) * page_bytes)
+        file.write(bytes(page_bytes))
+    stack.restart()
+
+
+@pytest.mark.parametrize(
+    ("erases_history", "set_aside"), [(False, ["incidents.db.damaged-1"]), (True, [])]
+)
+def test_deletion_repairs_damage_that_only_the_rebuild_finds(erases_history, set_aside):
+    async def run():
+        async with watched(Recording().serve("web GET", range(10)).batch()) as stack:
+            await stack.body(60)
+            _damage_an_unused_table(stack)
+            database = stack.analyses.data.database
+            await stack.analyses.scheduler.advance()
+            assert database.damaged_files() == []
+
+            await stack.analyses.erase_deleted(erases_history=erases_history)
+
+            assert database.rows("PRAGMA integrity_check") == [("ok",)]
+            assert [each.name for each in database.damaged_files()] == set_aside
 
     asyncio.run(run())
 
@@ -57,7 +81,7 @@ def test_erase_history_removes_damaged_files_even_if_the_rebuild_fails(monkeypat
             damaged.touch()
 
             with pytest.raises(StoreUnavailableError, match="disk is full"):
-                await stack.analyses.evaluator.erase_history()
+                await stack.analyses.erase_deleted(erases_history=True)
 
             assert not damaged.exists()
 

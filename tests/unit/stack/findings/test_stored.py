@@ -229,7 +229,7 @@ def test_removed_trace_leaves_no_text_after_a_deletion(remove):
     async def scenario(stack):
         assert b"alice" in stored(stack)
         await remove(stack, [trace_id(9_001)])
-        await stack.analyses.scheduler.erase_deleted()
+        await stack.analyses.erase_deleted(erases_history=False)
         assert b"alice" not in stored(stack)
         await _evaluate(stack)
         assert await _counts(stack) == {"carts": 1}

@@ -56,7 +56,7 @@ async def erase_history(stack):
     evaluator = stack.listing.evaluator
     await evaluator.erase_deleted()
     assert evaluator.has_expired_history()
-    await evaluator.erase_history()
+    await stack.analyses.erase_deleted(erases_history=True)
     assert not evaluator.has_expired_history()
 
 
