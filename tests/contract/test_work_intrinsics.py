@@ -13,7 +13,7 @@ from kit.stack.recording import Recording, http
 from kit.stack.response_schemas import checked_client
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.otlp import SpanKind
+from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.store import DurableStore, MemoryStore, SeriesQuery, TraceQuery
 from zerostate.stack.store.context.omissions import collect_omissions
 from zerostate.stack.store.queries import span_classes, trace_reach, work_candidates
@@ -110,6 +110,51 @@ def test_intrinsics_find_what_the_views_count(with_store, seed, number):
         for outcome, count in outcomes.items():
             expected[row["service"], row["operation"], outcome] += count
     assert counted == +expected
+
+
+def test_internal_spans_that_are_requests_keep_their_facts(with_store):
+    tower = {"method": "GET", "uri": "/carts/7", "version": "HTTP/1.1"}
+    cancelled = tower | {"rpc.grpc.status_code": 1}
+    panic = Event(T0_NS, "exception", (("exception.type", "Panic"),))
+    spans = Recording()
+
+    def add(time_s, **fields):
+        caller = spans.add("web GET", 0, 30, kind=SpanKind.CLIENT)
+        return spans.add(
+            "shop request", 0, time_s, parent=caller, kind=SpanKind.INTERNAL, **fields
+        )
+
+    crashed = add(0.01, facts=tower, events=[panic])
+    timed_out = add(3, facts=cancelled)
+    add(26, facts=cancelled)  # a stream that its caller has ended
+    named = add(0.01, facts=tower | {"http.target": "/orders/7"})
+
+    async def scenario(store):
+        await store.write(spans.batch())
+        queries = "{ span:outcome = failed }", '{ work:name = "GET /orders/?" }'
+        return [await _found(store.reader, text) for text in queries]
+
+    assert with_store(scenario) == [
+        [(each.span_id, each.kind) for each in expected]
+        for expected in ([crashed, timed_out], [named])
+    ]
+
+
+@pytest.mark.parametrize("other_keys", [0, 40], ids=["columns", "overflow"])
+def test_error_flag_counts_in_any_case(with_store, other_keys):
+    spans = Recording()
+    others = {f"key{number}": number for number in range(other_keys)}
+    spans.serve("web GET", range(5), facts=others)
+    flagged = [
+        spans.add("web GET", 6, facts={"error": value})
+        for value in (True, "true", "True", "TRUE")
+    ]
+
+    async def scenario(store):
+        await store.write(spans.batch())
+        return await _found(store.reader, "{ span:outcome = failed }")
+
+    assert with_store(scenario) == [(each.span_id, each.kind) for each in flagged]
 
 
 @pytest.mark.slow

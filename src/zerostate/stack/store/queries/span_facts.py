@@ -118,21 +118,18 @@ class Readers:
         self.is_client: Final[Array] = kinds == SpanKind.CLIENT
         self.is_failed: Final[Array] = spans["status"].to_numpy() == StatusCode.ERROR
         is_root = spans["parent_id"].is_null().to_numpy()
-        self.is_internal_root: Final[Array] = is_root & (kinds <= SpanKind.INTERNAL)
+        self.is_internal: Final[Array] = kinds <= SpanKind.INTERNAL
+        self.is_internal_root: Final[Array] = is_root & self.is_internal
         self.is_unserved_root: Final[Array] = is_root & ~self.is_server
 
     def of(self, key: str) -> Array:
         if key in keys.URL_PATH:
-            return np.asarray(self.is_server | self.is_internal_root)
+            return np.asarray(self.is_server | self.is_internal)
         if key == keys.ERROR_MESSAGE:
             return self.is_failed
         if key in senders.THROWN:
             return np.asarray(
-                self.is_failed
-                | self.is_server
-                | self.is_consumer
-                | self.is_client
-                | self.is_internal_root
+                self.is_failed | self.is_server | self.is_consumer | self.is_client
             )
         return np.ones_like(self.is_server) if key in SERVER_KEYS else ~self.is_server
 
@@ -143,9 +140,10 @@ class Readers:
         return np.asarray(self.is_server & has_path)
 
     @cached_property
-    def may_be_named_by_path(self) -> Array:
+    def is_generic_request(self) -> Array:
+        """A mask of the server spans whose name is replaced with a route or a path."""
         is_generic = _matches(self._names, f"^(?:{senders.GENERIC_NAMES})$")
-        return np.asarray(self.is_internal_root | (self.is_server & is_generic))
+        return np.asarray(self.is_server & is_generic)
 
 
 def distinct_facts(
@@ -157,7 +155,14 @@ def distinct_facts(
         for key, each in facts.items()
         if each.null_count < len(each) and key not in NUMBER_KEYS
     }
-    wanted = {key: readers.of(key) for key in present.keys() & senders.THROWN}
+    is_dialect = np.zeros(len(spans), bool)
+    if (methods := present.get(senders.METHOD_KEY)) is not None:
+        is_dialect = _matches(methods, f"^(?:{senders.METHODS})$")
+    # In standard form, a root or a span in a dialect may be a request despite its kind.
+    may_be_request = readers.is_internal_root | (readers.is_internal & is_dialect)
+    wanted = {
+        key: readers.of(key) | may_be_request for key in present.keys() & senders.THROWN
+    }
     has_thrown = np.zeros(len(spans), bool)
     for key in wanted:
         has_thrown |= present[key].is_valid().to_numpy()
@@ -166,10 +171,7 @@ def distinct_facts(
     for key in present.keys() & keys.URL_PATH:
         is_probe = _matches(present[key], keys.PROBE_WORDS)
         is_usable = is_probe | has_thrown | ~readers.is_server
-        wanted[key] = readers.may_be_named_by_path & is_usable
-    is_dialect = np.zeros(len(spans), bool)
-    if (methods := present.get(senders.METHOD_KEY)) is not None:
-        is_dialect = _matches(methods, f"^(?:{senders.METHODS})$")
+        wanted[key] = (readers.is_generic_request | may_be_request) & is_usable
     wanted |= dict.fromkeys(present.keys() & senders.DIALECT_KEYS, is_dialect)
     # `Peer` ignores the IP address of a named host.
     for host in present.keys() & keys.PEER_KEYS["host"]:
@@ -196,7 +198,7 @@ def distinct_facts(
     codes["is_ok"] = (spans["status"].to_numpy() == StatusCode.OK).astype(np.int32) - 1
     values["is_ok"] = [True]
     steps = np.searchsorted(DURATION_STEPS_NS, spans["duration_ns"].to_numpy(), "right")
-    codes["duration_ns"] = steps * (spans["kind"].to_numpy() > SpanKind.INTERNAL) - 1
+    codes["duration_ns"] = steps * (may_be_request | ~readers.is_internal) - 1
     values["duration_ns"] = list(DURATION_STEPS_NS)
     return _combinations(codes, values)
 

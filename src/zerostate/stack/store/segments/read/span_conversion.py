@@ -180,7 +180,7 @@ def _first_text(sources: list[pa.ChunkedArray], is_wanted: Array) -> pa.ChunkedA
 def _members(objects: pa.Array, key: str, is_wanted: Array) -> pa.ChunkedArray:
     """Return the member `key` of JSON objects as a string."""
     number = r"-?\d[\d.eE+-]*" if key in NUMBER_KEYS else r"-?\d+"
-    value = '"?true"?' if key in _FLAGS else rf'"(?:[^"\\]|\\.)*"|{number}'
+    value = '"?(?i:true)"?' if key in _FLAGS else rf'"(?:[^"\\]|\\.)*"|{number}'
     pattern = rf'[{{,]"{re.escape(key)}":(?P<value>{value})[,}}]'
     is_wanted = is_wanted & objects.is_valid().to_numpy(zero_copy_only=False)
     found = pc.struct_field(
