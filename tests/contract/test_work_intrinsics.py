@@ -112,22 +112,33 @@ def test_intrinsics_find_what_the_views_count(with_store, seed, number):
     assert counted == +expected
 
 
-def test_internal_spans_that_are_requests_keep_their_facts(with_store):
-    tower = {"method": "GET", "uri": "/carts/7", "version": "HTTP/1.1"}
-    cancelled = tower | {"rpc.grpc.status_code": 1}
+@pytest.mark.parametrize(
+    ("sent", "has_parent"),
+    [
+        ({"method": "GET", "uri": "/carts/7", "version": "HTTP/1.1"}, True),
+        ({"http.method": "GET", "http.target": "/carts/7"}, False),
+    ],
+    ids=["tower-http", "root"],
+)
+def test_internal_spans_that_are_requests_keep_their_facts(
+    with_store, sent, has_parent
+):
+    cancelled = sent | {"rpc.grpc.status_code": 1}
     panic = Event(T0_NS, "exception", (("exception.type", "Panic"),))
     spans = Recording()
 
     def add(time_s, **fields):
-        caller = spans.add("web GET", 0, 30, kind=SpanKind.CLIENT)
+        caller = None
+        if has_parent:
+            caller = spans.add("web GET", 0, 30, kind=SpanKind.CLIENT)
         return spans.add(
             "shop request", 0, time_s, parent=caller, kind=SpanKind.INTERNAL, **fields
         )
 
-    crashed = add(0.01, facts=tower, events=[panic])
+    crashed = add(0.01, facts=sent, events=[panic])
     timed_out = add(3, facts=cancelled)
     add(26, facts=cancelled)  # a stream that its caller has ended
-    named = add(0.01, facts=tower | {"http.target": "/orders/7"})
+    named = add(0.01, facts=sent | {"http.target": "/orders/7"})
 
     async def scenario(store):
         await store.write(spans.batch())
@@ -141,18 +152,26 @@ def test_internal_spans_that_are_requests_keep_their_facts(with_store):
 
 
 @pytest.mark.parametrize("other_keys", [0, 40], ids=["columns", "overflow"])
-def test_error_flag_counts_in_any_case(with_store, other_keys):
+@pytest.mark.parametrize(
+    ("key", "kind", "query"),
+    [
+        ("error", SpanKind.SERVER, "{ span:outcome = failed }"),
+        ("zerostate.long_running", SpanKind.INTERNAL, "{ work:kind = background }"),
+    ],
+    ids=["error", "long_running"],
+)
+def test_flag_counts_in_any_case(with_store, other_keys, key, kind, query):
     spans = Recording()
     others = {f"key{number}": number for number in range(other_keys)}
     spans.serve("web GET", range(5), facts=others)
     flagged = [
-        spans.add("web GET", 6, facts={"error": value})
+        spans.add("web GET", 6, kind=kind, facts={key: value})
         for value in (True, "true", "True", "TRUE")
     ]
 
     async def scenario(store):
         await store.write(spans.batch())
-        return await _found(store.reader, "{ span:outcome = failed }")
+        return await _found(store.reader, query)
 
     assert with_store(scenario) == [(each.span_id, each.kind) for each in flagged]
 

@@ -10,7 +10,10 @@ from kit.stack.deletion import files_with
 from kit.stack.incidents import watched
 from kit.stack.recording import Recording
 from zerostate.errors import StoreUnavailableError
+from zerostate.stack.app import deletion_steps
+from zerostate.stack.deletion import Intent
 from zerostate.stack.derived.database import INCIDENTS_FILE, Database
+from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 
 
 def _leave_stale_copy(database, text):
@@ -66,6 +69,22 @@ def test_deletion_repairs_damage_that_only_the_rebuild_finds(erases_history, set
 
             assert database.rows("PRAGMA integrity_check") == [("ok",)]
             assert [each.name for each in database.damaged_files()] == set_aside
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize(("passes", "is_kept"), [(0, False), (1, True)])
+def test_only_the_first_pass_of_a_deletion_erases_history(passes, is_kept):
+    intent = Intent("1", Deletion(KeySet([])), 0, passes, erases_history=True)
+
+    async def run():
+        async with watched(Recording().serve("web GET", range(10)).batch()) as stack:
+            damaged = stack.directory / f"{INCIDENTS_FILE}.damaged-1"
+            damaged.touch()
+
+            await deletion_steps._erase_derived(stack, intent)
+
+            assert damaged.exists() == is_kept
 
     asyncio.run(run())
 

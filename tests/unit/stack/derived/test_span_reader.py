@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.otlp import SpanKind
@@ -55,3 +56,20 @@ def test_shapes_are_cached_only_if_they_fit(tmp_path, monkeypatch, count, is_cac
 
     assert sorted(shape.name for shape in sample.shapes) == names
     assert cached_shape.called == is_cached
+
+
+def test_paths_of_handlers_do_not_multiply_shapes(tmp_path, monkeypatch):
+    cached_shape = Mock(wraps=span_samples._cached_shape)
+    monkeypatch.setattr(span_samples, "_cached_shape", cached_shape)
+    spans = Recording()
+    for path in ("/about", "/contact", "/team"):
+        facts = {"method": "GET", "version": "2", "uri": "/", "url.path": path}
+        request = spans.add("shop GET /:page", 0)
+        spans.add("shop render", 0, parent=request, kind=SpanKind.INTERNAL, facts=facts)
+
+    async def run():
+        async with aclosing(DurableStore.open(tmp_path, StoreBounds())) as store:
+            await store.write(spans.batch())
+            return await store.reader.samples.of_window(T0_NS, T0_NS + NS_PER_S)
+
+    assert len(asyncio.run(run()).shapes) == cached_shape.call_count == 2

@@ -343,7 +343,7 @@ def test_erased_history_lacks_the_environments_that_only_expired_spans_had(with_
         [group] = await stack.groups()
         await expire(stack, [span(1, 1).trace_id])
         await stack.triage.history.advance()
-        await stack.triage.history.erase_history()
+        await stack.analyses.erase_deleted(erases_history=True)
         remaining = await stack.triage.environments(group["id"])
         assert [each["environment"] for each in remaining] == ["production"]
 

@@ -158,8 +158,9 @@ def distinct_facts(
     is_dialect = np.zeros(len(spans), bool)
     if (methods := present.get(senders.METHOD_KEY)) is not None:
         is_dialect = _matches(methods, f"^(?:{senders.METHODS})$")
-    # In standard form, a root or a span in a dialect may be a request despite its kind.
-    may_be_request = readers.is_internal_root | (readers.is_internal & is_dialect)
+    # In standard form, a root or a span in some dialects may be a request despite its kind.
+    may_serve = _in_serving_dialect(present, readers.is_internal & is_dialect)
+    may_be_request = readers.is_internal_root | may_serve
     wanted = {
         key: readers.of(key) | may_be_request for key in present.keys() & senders.THROWN
     }
@@ -201,6 +202,19 @@ def distinct_facts(
     codes["duration_ns"] = steps * (may_be_request | ~readers.is_internal) - 1
     values["duration_ns"] = list(DURATION_STEPS_NS)
     return _combinations(codes, values)
+
+
+def _in_serving_dialect(present: Mapping[str, pa.ChunkedArray], among: Array) -> Array:
+    """Narrow a mask to the spans with the marks of a dialect that has `Dialect.serves`."""
+    found = np.zeros_like(among)
+    for dialect in senders.DIALECTS if among.any() else ():
+        if dialect.serves and dialect.marks.keys() <= present.keys():
+            has_marks = [
+                _matches(present[key], f"^(?:{pattern})$")
+                for key, pattern in dialect.marks.items()
+            ]
+            found |= among & np.all(has_marks, axis=0)
+    return found
 
 
 def _have_poll_query(

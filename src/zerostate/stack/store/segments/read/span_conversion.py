@@ -51,7 +51,7 @@ from zerostate.trace_analysis.reading.tables.dialects import (
 from zerostate.trace_analysis.reading.tables.role_keys import PROCESS
 from zerostate.trace_analysis.reading.tables.schedule_keys import NUMBER_KEYS
 
-_FLAGS: Final = {**dict.fromkeys(PROCESS, "b"), ERROR_FLAG: "bs"}
+_FLAGS: Final = dict.fromkeys((*PROCESS, ERROR_FLAG), "bs")
 _SUFFIXES: Final = _FLAGS | dict.fromkeys(NUMBER_KEYS, "sid")
 """The types of the flags and the times. Other attributes are strings or integers."""
 
