@@ -33,6 +33,7 @@ from zerostate.trace_analysis.incidents.grouping.groups import groups_of
 from zerostate.trace_analysis.incidents.grouping.last_attempts import last_attempts
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact import network_faults
+from zerostate.trace_analysis.incidents.impact.interruptions import without_interrupted
 from zerostate.trace_analysis.incidents.impact.losses import (
     Loss,
     per_request,
@@ -278,7 +279,7 @@ def _symptoms_of(group: FaultGroup) -> list[Symptom]:
 
 def _fault(timeline: Timeline, group: FaultGroup, main: Symptom) -> Fault:
     own = _symptoms_of(group)
-    timed = _dating(own, main)
+    timed = _dating(timeline, own, main)
     # A backlog builds up from nothing, whereas other delays may follow the usual noise.
     first = timed if main.series.signal is Signal.QUEUE else Loss(timed).core.symptoms
     start_s = min(float(each.starts_s.min()) for each in first)
@@ -320,7 +321,7 @@ def _episode(
     _, main, _, start_s, end_s = fault
     own = _symptoms_of(group)
     changes = [each.change for each in own if each.change]
-    timed = _dating(own, main)
+    timed = _dating(timeline, own, main)
     change = (
         main.change
         or next(iter(changes), None)
@@ -388,7 +389,9 @@ def _lasting(symptoms: Sequence[Symptom], main: Symptom) -> Sequence[Symptom]:
     ]
 
 
-def _dating(symptoms: Sequence[Symptom], main: Symptom) -> list[Symptom]:
+def _dating(
+    timeline: Timeline, symptoms: Sequence[Symptom], main: Symptom
+) -> Sequence[Symptom]:
     """Return the affected requests that give a fault its start and end, omitting minor side effects."""
     if main.effect is Effect.SILENT:
         return [main]
@@ -396,9 +399,10 @@ def _dating(symptoms: Sequence[Symptom], main: Symptom) -> list[Symptom]:
     timed = [e for e in _lasting(symptoms, main) if e.effect is not Effect.SILENT]
     if main.is_minor:
         return timed
-    return [
+    harmful = [
         e for e in timed if not e.is_minor and e.is_background <= main.is_background
     ]
+    return without_interrupted(timeline, harmful, main)
 
 
 def _followed(

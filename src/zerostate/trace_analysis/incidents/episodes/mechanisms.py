@@ -18,6 +18,7 @@ from zerostate.trace_analysis.incidents.grouping.waiting import (
     rows_in_flight,
     rows_of,
 )
+from zerostate.trace_analysis.incidents.impact.interruptions import without_interrupted
 from zerostate.trace_analysis.incidents.impact.network_descriptions import (
     describe_fault,
 )
@@ -163,7 +164,8 @@ def _of_mechanism(
 
 def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
     """Describe a callee that recorded no spans for failed calls: unreachable, unresponsive or hanging."""
-    first_s, last_s = main.rows["start_s"][[0, -1]].tolist()
+    [own] = without_interrupted(timeline, [main], main)
+    first_s, last_s = own.rows["start_s"][[0, -1]].tolist()
     served = timeline.served({main.series.server}, first_s - BASELINE_S, last_s)
     count = int(np.count_nonzero(served["start_s"] > first_s + IMMEDIATE_S))
     state, mechanism = "unreachable", Mechanism.STOPPED
@@ -196,9 +198,8 @@ def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
         else shorten(operation)
     )
     calls = timeline.during(main.code, first_s, last_s)
-    is_partial = mechanism is Mechanism.STOPPED and len(
-        main.rows
-    ) < NEARLY_ALL_SHARE * len(calls)
+    has_answers = len(own.rows) < NEARLY_ALL_SHARE * len(calls)
+    is_partial = mechanism is Mechanism.STOPPED and has_answers
     return Explanation(
         main,
         fact("resource", name=name, part=part),

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple, final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.traffic import is_probe
+from zerostate.trace_analysis.incidents.impact.interruptions import was_running
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
@@ -151,7 +152,9 @@ class ImpactCounter:
         has_failed = self._has_failed(fault, is_affected, is_own)
         is_counted = is_affected & is_user
         starts_s = rows["start_s"]
-        first_s = starts_s[is_counted].min(initial=fault.start_s)
+        is_dating = is_counted.copy()
+        is_dating[entries[self._is_interrupted(fault)]] = False
+        first_s = starts_s[is_dating].min(initial=fault.start_s)
         is_during = is_affected | ((starts_s >= first_s) & (starts_s <= fault.end_s))
         is_beside = self._in_services_of(is_counted) & is_during
         if users.is_job[is_counted].all():
@@ -283,9 +286,15 @@ class ImpactCounter:
         # For the series of its symptoms, detection has decided when the fault ends.
         is_followed = np.isin(origins["series"], [each.code for each in failing])
         is_near &= ~is_followed | (origins["start_s"] <= fault.end_s)
-        return np.asarray(
-            entries[is_near & fault.is_during(origins) & ~self._is_older(fault)]
-        )
+        is_new = is_near & fault.is_during(origins) & ~self._is_older(fault)
+        return np.asarray(entries[is_new | self._is_interrupted(fault)])
+
+    def _is_interrupted(self, fault: Fault) -> Array:
+        """Return a mask of the failed user requests whose call was running when its server failed."""
+        _, origins = self._users.failures
+        failing = [each for each in fault.symptoms if each.effect is Effect.FAILING]
+        is_running = was_running(origins, fault.start_s)
+        return np.asarray(is_running & self._at_servers(origins, failing))
 
     def _at_servers(self, rows: Array, symptoms: Sequence[Symptom]) -> Array:
         servers = {each.series.server for each in symptoms}

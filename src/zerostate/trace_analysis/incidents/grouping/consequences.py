@@ -248,15 +248,7 @@ def _are_retries(timeline: Timeline, outage: FaultGroup, group: FaultGroup) -> b
         return False
     slow = group.loss.rows
     times_s = group.start_s, float((slow["start_s"] + slow["request_time_s"]).max())
-    # A refused call and an answered one belong to different series.
-    codes = [
-        code
-        for code, each in enumerate(timeline.series)
-        if each.server == outage.server and each.signal in (Signal.CALL, Signal.TRANSIT)
-    ]
-    if not codes:
-        return False
-    calls = np.concatenate([timeline.during(code, *times_s) for code in codes])
+    calls = timeline.calls_to(outage.server, *times_s)
     served = timeline.served({outage.server}, *times_s)
     has_failed = served["request_failed"] | served["lacks_caller"]
     failed = np.append(

@@ -200,6 +200,15 @@ class Timeline:
         ]
         return by_start(concatenate([self.rows[:0], *parts]))
 
+    def calls_to(self, server: str, start_s: float, end_s: float) -> Array:
+        """Return the answered and the refused calls to a server that begin in an inclusive range."""
+        parts = [
+            self.during(code, start_s, end_s)
+            for code, each in enumerate(self.series)
+            if each.signal in (Signal.CALL, Signal.TRANSIT) and each.server == server
+        ]
+        return concatenate([self.rows[:0], *parts])
+
     def own(self, code: int) -> int:
         """Return the code of the `Signal.OWN` series of the same operation as the series `code`.
 

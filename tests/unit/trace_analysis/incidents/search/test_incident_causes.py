@@ -4,7 +4,7 @@ import heapq
 
 import pytest
 
-from kit.stack.incidents import causes, mechanism
+from kit.stack.incidents import brief, causes, mechanism
 from kit.stack.recording import JOBS, MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 
@@ -43,6 +43,57 @@ def test_retries_do_not_blame_the_caller_of_a_dead_service():
     assert incident["summary"] == (
         "40 of 40 requests failed. pricing was unreachable for 39 s: Quote failed with gRPC status 14."
     )
+
+
+def _ask_for_quote(spans, route, times_s, error):
+    rpc = {"rpc.system": "grpc", "rpc.grpc.status_code": 14 if error else 0}
+    top = spans.add(None, f"web {route}", SpanKind.SERVER, times_s, (), error)
+    call = spans.add(top, "web Quote", SpanKind.CLIENT, times_s, rpc, error)
+    if not error:
+        spans.add(call, "pricing Quote", SpanKind.SERVER, times_s)
+
+
+@pytest.mark.parametrize("route", ["GET /quote", "GET /report"])
+@pytest.mark.parametrize("hung_at_s", [65.5, 88.5, 96.5])
+def test_call_that_a_crash_interrupts_counts_but_does_not_date_it(route, hung_at_s):
+    spans = _Recording()
+    for at in range(200):
+        error = "Connection refused" if at in _FAULT_S else None
+        _ask_for_quote(spans, "GET /quote", (at, at + 0.02), error)
+    _ask_for_quote(spans, route, (hung_at_s, 100.5), "Connection reset")
+
+    [incident] = spans.incidents()
+
+    assert incident["summary"].startswith(
+        "41 of 41 requests failed. pricing was unreachable for 39 s"
+    )
+
+
+def test_outage_starts_with_the_hang_that_precedes_a_crash():
+    spans = _Recording()
+    for at in range(200):
+        if 90 <= at < 100:
+            _ask_for_quote(spans, "GET /quote", (at, 100), "Connection reset")
+        else:
+            error = "Connection refused" if at in _FAULT_S else None
+            _ask_for_quote(spans, "GET /quote", (at, at + 0.02), error)
+
+    [incident] = spans.incidents()
+
+    assert (brief(incident).start_s, brief(incident).failed) == (90, 50)
+
+
+def test_partial_outage_starts_with_its_first_timeout():
+    spans = _Recording()
+    for at in range(200):
+        _ask_for_quote(spans, "GET /quote", (at + 0.5, at + 0.52), None)
+        if at in _FAULT_S:
+            time_s = 0.02 if at == 110 else 15
+            _ask_for_quote(spans, "GET /quote", (at, at + time_s), "Unavailable")
+
+    [incident] = spans.incidents()
+
+    assert (brief(incident).start_s, brief(incident).failed) == (100, 40)
 
 
 @pytest.mark.parametrize(
