@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.traffic import is_probe
-from zerostate.trace_analysis.incidents.impact.interruptions import was_running
+from zerostate.trace_analysis.incidents.impact.interruptions import is_interrupted_at
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
@@ -286,15 +286,15 @@ class ImpactCounter:
         # For the series of its symptoms, detection has decided when the fault ends.
         is_followed = np.isin(origins["series"], [each.code for each in failing])
         is_near &= ~is_followed | (origins["start_s"] <= fault.end_s)
-        is_new = is_near & fault.is_during(origins) & ~self._is_older(fault)
-        return np.asarray(entries[is_new | self._is_interrupted(fault)])
+        is_during = fault.is_during(origins) | self._is_interrupted(fault)
+        return np.asarray(entries[is_near & is_during & ~self._is_older(fault)])
 
     def _is_interrupted(self, fault: Fault) -> Array:
-        """Return a mask of the failed user requests whose call was running when its server failed."""
+        """Return a mask of the failed user requests whose call ended when its server failed."""
         _, origins = self._users.failures
         failing = [each for each in fault.symptoms if each.effect is Effect.FAILING]
-        is_running = was_running(origins, fault.start_s)
-        return np.asarray(is_running & self._at_servers(origins, failing))
+        has_ended = is_interrupted_at(origins, fault.start_s)
+        return np.asarray(has_ended & self._at_servers(origins, failing))
 
     def _at_servers(self, rows: Array, symptoms: Sequence[Symptom]) -> Array:
         servers = {each.series.server for each in symptoms}
@@ -310,6 +310,7 @@ class ImpactCounter:
         is_before = (lead_s > ONSET_S) & (
             lead_s <= ONSET_S + max(AFTERMATH_S, fault.end_s - fault.start_s)
         )
+        is_before &= ~self._is_interrupted(fault)
         return np.isin(origins["series"], origins["series"][is_before])
 
     def _has_failed(self, fault: Fault, is_affected: Array, is_own: Array) -> Array:

@@ -53,14 +53,19 @@ def _ask_for_quote(spans, route, times_s, error):
         spans.add(call, "pricing Quote", SpanKind.SERVER, times_s)
 
 
-@pytest.mark.parametrize("route", ["GET /quote", "GET /report"])
-@pytest.mark.parametrize("hung_at_s", [65.5, 88.5, 96.5])
-def test_call_that_a_crash_interrupts_counts_but_does_not_date_it(route, hung_at_s):
+def _outage_of_pricing():
     spans = _Recording()
     for at in range(200):
         error = "Connection refused" if at in _FAULT_S else None
         _ask_for_quote(spans, "GET /quote", (at, at + 0.02), error)
-    _ask_for_quote(spans, route, (hung_at_s, 100.5), "Connection reset")
+    return spans
+
+
+@pytest.mark.parametrize("route", ["GET /quote", "GET /report"])
+@pytest.mark.parametrize("times_s", [(65.5, 99.6), (88.5, 100.5), (96.5, 99.6)])
+def test_call_that_a_crash_interrupts_counts_but_does_not_date_it(route, times_s):
+    spans = _outage_of_pricing()
+    _ask_for_quote(spans, route, times_s, "Connection reset")
 
     [incident] = spans.incidents()
 
@@ -69,8 +74,31 @@ def test_call_that_a_crash_interrupts_counts_but_does_not_date_it(route, hung_at
     )
 
 
+def test_outage_does_not_count_other_long_failures():
+    spans = _outage_of_pricing()
+    _ask_for_quote(spans, "GET /report", (50, 190), "Deadline exceeded")
+    spans.add(None, "mail GET /send", SpanKind.SERVER, (70, 100), (), "Disk full")
+    spans.add(None, "web GET /quote", SpanKind.SERVER, (85, 100), (), "Disk full")
+
+    [incident] = spans.incidents()
+
+    assert (brief(incident).start_s, brief(incident).failed) == (100, 40)
+
+
+def test_outage_does_not_count_usual_timeouts_that_end_at_its_start():
+    spans = _outage_of_pricing()
+    for at in range(0, 170, 2):
+        _ask_for_quote(spans, "GET /report", (at + 0.5, at + 30.5), "Deadline exceeded")
+
+    [incident] = spans.incidents()
+
+    assert (brief(incident).start_s, brief(incident).failed) == (100, 40)
+
+
 def test_outage_starts_with_the_hang_that_precedes_a_crash():
     spans = _Recording()
+    for at_s in (87.5, 88.5):  # Later calls are still answered.
+        _ask_for_quote(spans, "GET /quote", (at_s, 100), "Connection reset")
     for at in range(200):
         if 90 <= at < 100:
             _ask_for_quote(spans, "GET /quote", (at, 100), "Connection reset")
@@ -80,7 +108,7 @@ def test_outage_starts_with_the_hang_that_precedes_a_crash():
 
     [incident] = spans.incidents()
 
-    assert (brief(incident).start_s, brief(incident).failed) == (90, 50)
+    assert (brief(incident).start_s, brief(incident).failed) == (90, 52)
 
 
 def test_partial_outage_starts_with_its_first_timeout():
@@ -88,7 +116,7 @@ def test_partial_outage_starts_with_its_first_timeout():
     for at in range(200):
         _ask_for_quote(spans, "GET /quote", (at + 0.5, at + 0.52), None)
         if at in _FAULT_S:
-            time_s = 0.02 if at == 110 else 15
+            time_s = 10 if at < 110 else 0.02
             _ask_for_quote(spans, "GET /quote", (at, at + time_s), "Unavailable")
 
     [incident] = spans.incidents()
