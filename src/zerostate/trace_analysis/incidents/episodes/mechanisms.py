@@ -198,8 +198,8 @@ def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
         else shorten(operation)
     )
     calls = timeline.during(main.code, first_s, last_s)
-    has_answers = len(own.rows) < NEARLY_ALL_SHARE * len(calls)
-    is_partial = mechanism is Mechanism.STOPPED and has_answers
+    has_responses = len(own.rows) < NEARLY_ALL_SHARE * len(calls)
+    is_partial = mechanism is Mechanism.STOPPED and has_responses
     return Explanation(
         main,
         fact("resource", name=name, part=part),

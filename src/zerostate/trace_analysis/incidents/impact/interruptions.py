@@ -1,6 +1,6 @@
-"""The calls that were already running when an outage began, and that it interrupted.
+"""The calls that were already running when an outage started, and that it interrupted.
 
-They belong to the outage, but their start says nothing about when it began.
+They belong to the outage, but their start says nothing about when it started.
 """
 
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ from zerostate.trace_analysis.reading.columns.spans import Array
 
 
 def is_interrupted_at(rows: Array, at_s: float) -> Array:
-    """Return a mask of the rows whose step began before a time, and ended at about that time."""
+    """Return a mask of the rows whose step started before a time, and ended at about that time."""
     starts_s = rows["start_s"]
     lags_s = starts_s + rows["step_s"] - at_s
     return np.asarray((starts_s < at_s) & (np.abs(lags_s) <= IMMEDIATE_S))
@@ -26,23 +26,23 @@ def is_interrupted_at(rows: Array, at_s: float) -> Array:
 def without_interrupted(
     timeline: Timeline, symptoms: Sequence[Symptom], main: Symptom
 ) -> Sequence[Symptom]:
-    """Omit the interrupted calls that began while their server still answered others."""
+    """Omit the interrupted calls that started while other calls to their server succeeded."""
     loss = Loss(symptoms)
-    answered_s = _last_answered_s(timeline, loss, main)
-    if answered_s is None:
+    succeeded_s = _last_success_s(timeline, loss, main)
+    if succeeded_s is None:
         return symptoms
     masks = [
-        (each.rows["start_s"] >= answered_s) | (each.effect is not Effect.FAILING)
+        (each.rows["start_s"] >= succeeded_s) | (each.effect is not Effect.FAILING)
         for each in symptoms
     ]
     return loss.where(masks).symptoms
 
 
 @rule
-def _last_answered_s(timeline: Timeline, loss: Loss, main: Symptom) -> float | None:
-    """Return when a server last answered a call, if that was while interrupted calls ran.
+def _last_success_s(timeline: Timeline, loss: Loss, main: Symptom) -> float | None:
+    """Return the start of the last successful call to a server while interrupted calls ran.
 
-    Calls were interrupted if they all ended when others began to fail at once. Calls that
+    Calls were interrupted if they all ended when others started to fail immediately. Calls that
     time out end one after another instead.
     """
     failures = [each.rows for each in loss.symptoms if each.effect is Effect.FAILING]
@@ -55,5 +55,5 @@ def _last_answered_s(timeline: Timeline, loss: Loss, main: Symptom) -> float | N
     if not (len(earlier) and is_interrupted_at(earlier, crash_s).all()):
         return None
     calls = timeline.calls_to(main.series.server, earlier["start_s"].min(), crash_s)
-    answered_s = calls["start_s"][~calls["has_error"] & (calls["start_s"] < crash_s)]
-    return float(answered_s.max()) if len(answered_s) else None
+    succeeded_s = calls["start_s"][~calls["has_error"] & (calls["start_s"] < crash_s)]
+    return float(succeeded_s.max()) if len(succeeded_s) else None

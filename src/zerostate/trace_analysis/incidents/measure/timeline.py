@@ -201,7 +201,7 @@ class Timeline:
         return by_start(concatenate([self.rows[:0], *parts]))
 
     def calls_to(self, server: str, start_s: float, end_s: float) -> Array:
-        """Return the answered and the refused calls to a server that begin in an inclusive range."""
+        """Return the successful and the failed calls to a server that start in an inclusive range."""
         parts = [
             self.during(code, start_s, end_s)
             for code, each in enumerate(self.series)

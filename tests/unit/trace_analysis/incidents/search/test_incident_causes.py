@@ -45,7 +45,7 @@ def test_retries_do_not_blame_the_caller_of_a_dead_service():
     )
 
 
-def _ask_for_quote(spans, route, times_s, error):
+def _request_quote(spans, route, times_s, error):
     rpc = {"rpc.system": "grpc", "rpc.grpc.status_code": 14 if error else 0}
     top = spans.add(None, f"web {route}", SpanKind.SERVER, times_s, (), error)
     call = spans.add(top, "web Quote", SpanKind.CLIENT, times_s, rpc, error)
@@ -57,7 +57,7 @@ def _outage_of_pricing():
     spans = _Recording()
     for at in range(200):
         error = "Connection refused" if at in _FAULT_S else None
-        _ask_for_quote(spans, "GET /quote", (at, at + 0.02), error)
+        _request_quote(spans, "GET /quote", (at, at + 0.02), error)
     return spans
 
 
@@ -65,7 +65,7 @@ def _outage_of_pricing():
 @pytest.mark.parametrize("times_s", [(65.5, 99.6), (88.5, 100.5), (96.5, 99.6)])
 def test_call_that_a_crash_interrupts_counts_but_does_not_date_it(route, times_s):
     spans = _outage_of_pricing()
-    _ask_for_quote(spans, route, times_s, "Connection reset")
+    _request_quote(spans, route, times_s, "Connection reset")
 
     [incident] = spans.incidents()
 
@@ -76,7 +76,7 @@ def test_call_that_a_crash_interrupts_counts_but_does_not_date_it(route, times_s
 
 def test_outage_does_not_count_other_long_failures():
     spans = _outage_of_pricing()
-    _ask_for_quote(spans, "GET /report", (50, 190), "Deadline exceeded")
+    _request_quote(spans, "GET /report", (50, 190), "Deadline exceeded")
     spans.add(None, "mail GET /send", SpanKind.SERVER, (70, 100), (), "Disk full")
     spans.add(None, "web GET /quote", SpanKind.SERVER, (85, 100), (), "Disk full")
 
@@ -88,7 +88,7 @@ def test_outage_does_not_count_other_long_failures():
 def test_outage_does_not_count_usual_timeouts_that_end_at_its_start():
     spans = _outage_of_pricing()
     for at in range(0, 170, 2):
-        _ask_for_quote(spans, "GET /report", (at + 0.5, at + 30.5), "Deadline exceeded")
+        _request_quote(spans, "GET /report", (at + 0.5, at + 30.5), "Deadline exceeded")
 
     [incident] = spans.incidents()
 
@@ -97,14 +97,14 @@ def test_outage_does_not_count_usual_timeouts_that_end_at_its_start():
 
 def test_outage_starts_with_the_hang_that_precedes_a_crash():
     spans = _Recording()
-    for at_s in (87.5, 88.5):  # Later calls are still answered.
-        _ask_for_quote(spans, "GET /quote", (at_s, 100), "Connection reset")
+    for at_s in (87.5, 88.5):  # Later calls still succeed.
+        _request_quote(spans, "GET /quote", (at_s, 100), "Connection reset")
     for at in range(200):
         if 90 <= at < 100:
-            _ask_for_quote(spans, "GET /quote", (at, 100), "Connection reset")
+            _request_quote(spans, "GET /quote", (at, 100), "Connection reset")
         else:
             error = "Connection refused" if at in _FAULT_S else None
-            _ask_for_quote(spans, "GET /quote", (at, at + 0.02), error)
+            _request_quote(spans, "GET /quote", (at, at + 0.02), error)
 
     [incident] = spans.incidents()
 
@@ -114,10 +114,10 @@ def test_outage_starts_with_the_hang_that_precedes_a_crash():
 def test_partial_outage_starts_with_its_first_timeout():
     spans = _Recording()
     for at in range(200):
-        _ask_for_quote(spans, "GET /quote", (at + 0.5, at + 0.52), None)
+        _request_quote(spans, "GET /quote", (at + 0.5, at + 0.52), None)
         if at in _FAULT_S:
             time_s = 10 if at < 110 else 0.02
-            _ask_for_quote(spans, "GET /quote", (at, at + time_s), "Unavailable")
+            _request_quote(spans, "GET /quote", (at, at + time_s), "Unavailable")
 
     [incident] = spans.incidents()
 
