@@ -12,6 +12,7 @@ from typing import Final, TypeAlias
 
 from zerostate._base.redaction.secret_names import (
     PLACEHOLDER,
+    QUOTE,
     REDACTED,
     is_model_token,
     is_secret_number,
@@ -23,7 +24,6 @@ CONTEXT_CHARS: Final = 512
 Edit: TypeAlias = tuple[int, int, str]
 """The start and the end of a secret, and its replacement."""
 
-_QUOTE: Final = r"\\{0,7}[\"']"
 _END: Final = r"(?=[\s,;&)\]}\"'`\\]|::|\.(?!\S)|$)"
 
 
@@ -35,7 +35,7 @@ def assignment_pattern(names: str, *, needs_quote_for_colon: bool = False) -> st
     """Build a lower-case pattern that matches `names` followed by an assignment operator."""
     colon = "(?(quote):|(?!))" if needs_quote_for_colon else ":(?!:)|%3a"
     return (
-        rf"(?P<name>{names})(?P<quote>{_QUOTE})?+(?P<gap>[ \t]*+)"
+        rf"(?P<name>{names})(?P<quote>{QUOTE})?+(?P<gap>[ \t]*+)"
         rf"(?P<operator>={{2,3}}(?=[ \t\"'])|=>|:=|=|%3d|{colon})[ \t]*+"
     )
 
@@ -48,13 +48,13 @@ _ANNOTATION: Final = _compile(rf"{_TYPE}(?: \| \w{{1,40}}){{0,4}}{_END}( ?= ?)?"
 _LITERAL: Final = _compile(
     # Also the first element of a list, and the argument of a wrapper or hash function.
     r"(?:(?P<list>[\[(]\s{0,40})|(?i:secret\w{0,8}|str|md5|sha\d{0,3}|crypt|password)\()?"
-    rf"(?i:[bruefn]{{1,2}})?(?P<quote>{_QUOTE})"
+    rf"(?i:[bruefn]{{1,2}})?(?P<quote>{QUOTE})"
 )
-_NEXT_LITERAL: Final = _compile(rf",\s{{0,40}}b?(?P<quote>{_QUOTE})")
+_NEXT_LITERAL: Final = _compile(rf",\s{{0,40}}b?(?P<quote>{QUOTE})")
 _TEMPLATE: Final = _compile(rf"{PLACEHOLDER}|[\"'] ?\+ ?[\w.]{{1,64}} ?\+ ?[\"']")
 _AFTER_STRING: Final = _compile(r"[\s,;)\]}]|\.format|$")
 _NO_VALUE: Final = _compile(
-    rf"\[redacted\]|(?:{PLACEHOLDER}|(?i:none|null|nil|true|false|undefined)){_END}"
+    rf"\[redacted\]|(?:{PLACEHOLDER}|(?i:none|null|nil|true|false|yes|no|undefined)){_END}"
     r"|[{\[(](?:[\s\"'\\{]|[}\])]|$)"
 )
 _BARE: Final = _compile(r"[^\s&;\"'<>]++")

@@ -69,6 +69,10 @@ def may_hold_chat_address(text: str) -> bool:
     )
 
 
+def may_hold_short_option(text: str) -> bool:
+    return " -" in text or '"-' in text or "'-" in text or "\t-" in text
+
+
 def contains_any(text: str, parts: tuple[str, ...]) -> bool:
     for part in parts:  # noqa: SIM110  # faster than a generator
         if part in text:

@@ -9,6 +9,9 @@ REDACTED: Final = "[redacted]"
 MASK: Final = "REDACTED"
 """The replacement in the stack's messages. Receivers identify alerts by labels with it."""
 
+QUOTE: Final = r"\\{0,7}+[\"']"
+"""Pattern of a quote, which each level of embedding in a string escapes again."""
+
 NAMES: Final = (
     r"(?:pass(?:word|wd|phrase)(?:[_-]?(?:confirm(?:ation)?|repeat|again|new|old))?"
     r"|pwd|credentials?|mnemonic|seed[_-]?phrase"
@@ -44,7 +47,7 @@ PAIR_VALUE_KEYS: Final = ("value", "Value")
 
 PLACEHOLDER: Final = (
     r"(?:(?:Bearer|Basic|Token) )?+"
-    r"(?:\[redacted\]|%(?:\(\w{1,64}\))?[sdrb]|\?\d{0,3}|\$\d{1,3}|\$[A-Z]+_[A-Z_]+"
+    r"(?:\[redacted\]|REDACTED|%(?:\(\w{1,64}\))?[sdrb]|\?\d{0,3}|\$\d{1,3}|\$[A-Z]+_[A-Z_]+"
     r"|[$#]\{[\w.]{1,64}\}|\$?\{\{ ?[\w.]{1,64} ?\}\}"
     r"|\{(?:\d?|[a-z_][a-z_.!()]{0,64}|[A-Z_]{1,64})\}"
     r"|<[A-Za-z_ -]{1,64}>|\*{3,64}|\.\.\.)"
@@ -81,17 +84,6 @@ is_placeholder: Final = re.compile(rf"(?:{PLACEHOLDER})?", re.ASCII).fullmatch
 def plain_name(key: str) -> str:
     """Normalise `key`: ``X-Api-Key`` and ``xApiKey`` both become ``x_api_key``."""
     return _NOT_ALNUM.sub("_", _CAMEL_CASE_BOUNDARY.sub("_", key).lower()).strip("_")
-
-
-def is_secret_argument(previous: object, argument: object) -> bool:
-    """Return whether `argument` is a secret, given its predecessor in a command."""
-    return (
-        isinstance(previous, str)
-        and previous.startswith("--")
-        and re.fullmatch(OPTION, previous) is not None
-        and isinstance(argument, str)
-        and not (argument.startswith("-") or is_placeholder(argument))
-    )
 
 
 def is_model_token(key: str) -> bool:
@@ -157,16 +149,15 @@ class SecretNames:
             and self.matches_attribute(name)
         )
 
-    def pair_secret(self, pair: Mapping[object, object]) -> str | None:
-        """Return the key of the secret string if `pair` has a secret's name and a value."""
-        for key in PAIR_VALUE_KEYS:
-            if (
-                isinstance(value := pair.get(key), str)
-                and not is_placeholder(value)
-                and any(self.matches_pair(pair.get(name)) for name in PAIR_NAME_KEYS)
-            ):
-                return key
-        return None
+    def is_secret(self, key: str, value: object) -> bool:
+        """Return whether all of `value` is a secret, given a secret or ambiguous `key`."""
+        if is_ambiguous_name(key) and not self.matches_attribute(key):
+            return is_secret_text(key, value)
+        if isinstance(value, bool | None) or value in ("", MASK):
+            return False
+        if isinstance(value, int | float):
+            return is_secret_number(key, value)
+        return not is_schema(value)
 
     def matches_member(self, key: str) -> bool:
         """Return whether a JSON key names a secret; also matches suffixes, as in ``csrftoken``."""

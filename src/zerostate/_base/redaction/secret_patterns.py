@@ -8,7 +8,7 @@ Quantifiers are possessive where possible, to limit backtracking.
 import base64
 import binascii
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache, partial
 from typing import Final
@@ -18,9 +18,11 @@ from zerostate._base.redaction.assignments import (
     assignment_pattern,
 )
 from zerostate._base.redaction.database_addresses import DATABASE_PASSWORD
+from zerostate._base.redaction.lists import find_named_items, find_program_passwords
 from zerostate._base.redaction.preconditions import (
     may_hold_chat_address,
     may_hold_database_address,
+    may_hold_short_option,
     may_hold_token,
 )
 from zerostate._base.redaction.prefixed_tokens import PREFIXED_TOKEN
@@ -30,14 +32,20 @@ from zerostate._base.redaction.secret_names import (
     PARAMETER_NAMES,
     PLACEHOLDER,
     PLURAL_NAMES,
+    QUOTE,
     REDACTED,
     SHORT_NAMES,
     VERDICT,
+    is_placeholder,
 )
 from zerostate._base.redaction.secret_values import PASSWORD, TOKEN, TOKEN_CHARACTER
+from zerostate._base.redaction.sql import PASSWORD_CLAUSE, find_inserted_secrets
 
 _Replacement = Callable[[str, re.Match[str]], str]
 """A function from the marker and a match to the text that replaces the match."""
+
+_Finder = Callable[[str, str], Iterable[tuple[int, int]]]
+"""A function from a text and its lower case to the ascending ranges of its secrets."""
 
 _ASCII_LOWER: Final = {upper: upper + 32 for upper in range(ord("A"), ord("Z") + 1)}
 
@@ -80,6 +88,29 @@ class SecretPattern:
         return scanner(text, folded, to_line_end=is_header).redact(self.pattern)
 
 
+@dataclass(frozen=True, slots=True)
+class SecretSearch:
+    """Like `SecretPattern`, for a format that no single regular expression describes."""
+
+    name: str
+    triggers: tuple[str, ...]
+    find: _Finder
+
+    def redact(
+        self,
+        text: str,
+        folded: str,
+        marker: str = REDACTED,
+        _scanner: type[Scanner] = Scanner,
+    ) -> str:
+        parts, copied = [], 0
+        for start, end in self.find(text, folded):
+            if start >= copied:
+                parts += [text[copied:start], marker]
+                copied = end
+        return "".join([*parts, text[copied:]])
+
+
 @cache
 def _compiled(source: str) -> re.Pattern[str]:
     """Compile a pattern on its first use, because most programs need few of them."""
@@ -112,8 +143,11 @@ def may_hold_secret(text: str) -> bool:  # noqa: PLR0911  # checks are ordered b
     folded = text.lower()
     if "b" in folded and ("bearer" in folded or "basic" in folded):
         return True
+    if "identified" in folded or ("-" in text and may_hold_short_option(text)):
+        return True
     has_operator = "=" in text or ":" in text or "%3" in text or "--" in text
-    return has_operator and _has_secret_name(folded)
+    is_delimited = has_operator or "'" in text or '"' in text or "</" in text
+    return is_delimited and _has_secret_name(folded)
 
 
 def _has_secret_name(folded: str) -> bool:
@@ -131,7 +165,7 @@ def _has_secret_name(folded: str) -> bool:
 
 
 find_mark: Final = re.compile(
-    r"-|_| |\t|%|=|:|~|I|J|B(?<=/B)|E(?<=/E)|T(?<=/T)|k(?<=ok)"
+    r"-|_| |\t|%|=|:|~|,|<|I|J|B(?<=/B)|E(?<=/E)|T(?<=/T)|k(?<=ok)"
     r"|@[(/]|G\.|CAES|zsinvite"
 ).search
 """Searches for something that every secret pattern requires: punctuation, a space, the I of
@@ -158,6 +192,13 @@ def _without_credentials(marker: str, match: re.Match[str]) -> str:
     return match[1] + marker if b":" in decoded else match[0]
 
 
+def _find_elements(text: str, folded: str) -> Iterator[tuple[int, int]]:
+    for match in _compiled(_XML_ELEMENT).finditer(folded):
+        start, end = match.span(match.lastindex or 0)
+        if not is_placeholder(text[start:end].strip()):
+            yield start, end
+
+
 def _secret_pattern(
     name: str,
     triggers: str,
@@ -169,8 +210,7 @@ def _secret_pattern(
     return SecretPattern(name, words, pattern, replacement, precondition)
 
 
-_QUOTE: Final = r"\\{0,7}+[\"']"
-_COLON: Final = rf"{_QUOTE} ?: ?"
+_COLON: Final = rf"{QUOTE} ?: ?"
 _QUERY_NAMES: Final = (
     r"(?:(?<=[?&])|\A(?=\S{12,}+\Z))(?:sig|key|auth)"
     r"|(?<![\w.-])(?:sig|key|auth)(?==[^\s&]{8,256}+&\w{1,64}+=)"
@@ -184,15 +224,21 @@ or have a further parameter.
 _ESCAPED_SIGNATURE: Final = r"sig(?:(?<=&amp;sig)|(?<=\\u0026sig)|(?<=%26sig))"
 """The secret of a workflow of Teams, in HTML, in JSON or inside another URL."""
 
-PRIVATE_KEY: Final = _secret_pattern(
+_XML_ELEMENT: Final = (
+    rf"<[\w:.-]{{0,64}}?(?:{NAMES}|token|authorization)(?: [^<>]{{0,512}}+(?<!/))?>"
+    r"(?:<!\[cdata\[([^<]+?)\]\]>"
+    rf"|([^<]++))</[\w:.-]{{0,64}}?(?:{NAMES}|token|authorization)>"
+)
+
+_PRIVATE_KEY: Final = _secret_pattern(
     "private_key",
     "private key",
     r"(?s:-----BEGIN [A-Z0-9 ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----.*?"
     r"(?:(-----END [A-Z0-9 ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----)|\Z))",
 )
 
-JSON_ARGUMENT: Final = re.compile(rf'"{OPTION}"(\s*+,\s*+"(?!-)(?:\\.|[^"\\])+")')
-"""An option in a JSON array. The group has the separator and the secret argument."""
+_JSON_ARGUMENT: Final = rf'"{OPTION}"\s*+,\s*+"((?!-)(?:\\.|[^"\\])+)"'
+"""An option in a JSON array. The group has the secret argument."""
 
 _CHAT_PATHS: Final = (
     r"/bot[0-9]{5,16}(?::|%3[Aa])",  # Telegram
@@ -208,8 +254,8 @@ _CHAT_PATHS: Final = (
 )
 """What precedes the secret in the URL of a chat. Some clients omit the host."""
 
-SECRET_PATTERNS: Final = (
-    PRIVATE_KEY,
+SECRET_PATTERNS: Final[tuple[SecretPattern | SecretSearch, ...]] = (
+    _PRIVATE_KEY,
     _secret_pattern(
         "header",
         "authorization|cookie",
@@ -275,8 +321,8 @@ SECRET_PATTERNS: Final = (
         "quoted_argument",
         "--",
         # The separator of a command's arguments takes the place of the operator.
-        rf"(?P<name>{OPTION})(?P<quote>{_QUOTE})?(?P<gap>)"
-        rf"(?P<operator>(?(quote), ?| ))(?=b?{_QUOTE}(?(quote)(?!-)))",
+        rf"(?P<name>{OPTION})(?P<quote>{QUOTE})?(?P<gap>)"
+        rf"(?P<operator>(?(quote), ?| ))(?=b?{QUOTE}(?(quote)(?!-)))",
         None,
     ),
     _secret_pattern(
@@ -288,13 +334,18 @@ SECRET_PATTERNS: Final = (
         assignment_pattern(NAMES),
         None,
     ),
+    _secret_pattern("sql_password", "pass|identified", PASSWORD_CLAUSE, None),
+    SecretSearch("inserted_value", ("value",), find_inserted_secrets),
+    SecretSearch("program_option", (" -", "\t-", "'-", '"-'), find_program_passwords),
+    SecretSearch("named_item", ("',", '",'), find_named_items),
+    SecretSearch("xml_element", ("</",), _find_elements),
     # These two cover JSON inside other text, and Python's repr.
     _secret_pattern(
         "quoted_name",
         "pass|keys",
         assignment_pattern(
-            rf"(?:{PLURAL_NAMES})(?={_COLON}\[?{_QUOTE})"
-            rf"|(?<=[\"']){SHORT_NAMES}(?={_COLON}{_QUOTE}(?!(?:{VERDICT}){_QUOTE}))"
+            rf"(?:{PLURAL_NAMES})(?={_COLON}\[?{QUOTE})"
+            rf"|(?<=[\"']){SHORT_NAMES}(?={_COLON}{QUOTE}(?!(?:{VERDICT}){QUOTE}))"
         ),
         None,
     ),
@@ -302,8 +353,8 @@ SECRET_PATTERNS: Final = (
         "name_value_pair",
         "value\"|value'|value\\",
         assignment_pattern(
-            rf"(?:name|key){_COLON}{_QUOTE}(?:[\w.-]{{0,64}}[_.-])?"
-            rf"(?:{NAMES}|authorization){_QUOTE}, ?{_QUOTE}value(?={_COLON}{_QUOTE})"
+            rf"(?:name|key){_COLON}{QUOTE}(?:[\w.-]{{0,64}}[_.-])?"
+            rf"(?:{NAMES}|authorization){QUOTE}, ?{QUOTE}value(?={_COLON}{QUOTE})"
         ),
         None,
     ),
@@ -340,3 +391,28 @@ SECRET_PATTERNS: Final = (
     _secret_pattern("prefixed_token", "", PREFIXED_TOKEN, precondition=may_hold_token),
 )
 """All built-in patterns, in matching order: those with the longest matches first."""
+
+
+def secrets_across_values(document: str) -> list[tuple[int, int]]:
+    """Return the ranges of a JSON document that other strings of it identify as secret.
+
+    Each range extends beyond the strings that it covers.
+    """
+    keys = [m.span() for m in _PRIVATE_KEY.pattern.finditer(document) if m[1]]
+    folded = fold(document)
+    arguments = _compiled(_JSON_ARGUMENT).finditer(document)
+    items = (
+        *(match.span(1) for match in arguments if not is_placeholder(match[1])),
+        *find_program_passwords(document, folded),
+        *find_named_items(document, folded),
+    )
+    return keys + [
+        (start, end + 1) for start, end in items if _is_item(document, start, end)
+    ]
+
+
+def _is_item(document: str, start: int, end: int) -> bool:
+    """Return whether a range ends a string of one word, or is an entire string."""
+    opening = document.rfind('"', 0, start)
+    is_alone = " " not in document[opening:start] and document[opening - 1] != "\\"
+    return is_alone and document.startswith('"', end)

@@ -1,4 +1,4 @@
-"""JSON detection, and truncation that keeps a document valid.
+"""Truncation that keeps a JSON document valid.
 
 Works on slices of the source, so numbers, escapes and duplicate keys that are kept stay
 exactly as they were written.
@@ -8,8 +8,7 @@ import json
 import re
 from typing import Final
 
-MAX_JSON_CHARS: Final = 1 << 24
-"""Maximum length of a string treated as JSON. Validation loads the entire document."""
+from zerostate._base.json_syntax import DECODER, STRING, is_json
 
 MAX_DEPTH: Final = 32
 """Maximum nesting depth that is shortened, since each level rescans its text.
@@ -20,9 +19,6 @@ A deeper value that does not fit is omitted.
 ELLIPSIS: Final = "[...]"
 """Replaces the characters removed from a string."""
 
-STRING: Final = r'"(?:[^"\\]++|\\.)*+"'
-"""Pattern of a string in valid JSON."""
-
 _EMBEDDED_DEPTH: Final = 6
 """Depth cost of JSON embedded in a string, whose truncation takes several passes."""
 
@@ -32,22 +28,7 @@ _MIN_ELEMENT_CHARS: Final = 200
 _MIN_MEMBER_CHARS: Final = 24
 """Minimum length of a truncated object member; large enough for any double."""
 
-# Numbers are not converted: int() rejects more than 4,300 digits.
-DECODER: Final = json.JSONDecoder(parse_int=len, parse_float=len)
 _STRING_OR_SPACE: Final = re.compile(rf"({STRING})|\s++")
-
-starts_like_json: Final = re.compile(r'[ \t\r\n]*+[{\["]').match
-
-
-def is_json(text: str) -> bool:
-    """Return whether `text` is one JSON object, array or string."""
-    if len(text) > MAX_JSON_CHARS or not starts_like_json(text):
-        return False
-    try:
-        DECODER.decode(text)
-    except (ValueError, RecursionError):
-        return False
-    return True
 
 
 def shorten_json(text: str, max_chars: int, *, keeps_ends: bool = False) -> str | None:

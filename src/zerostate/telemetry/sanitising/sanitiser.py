@@ -6,29 +6,13 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from functools import cache, partial
-from typing import Any, Final, Literal, final, get_args
+from typing import Any, Final, Literal, TypeVar, final, get_args
 
 from opentelemetry.util.types import AttributeValue
 
-from zerostate._base.redaction.preconditions import contains_any
-from zerostate._base.redaction.secret_names import (
-    REDACTED,
-    SecretNames,
-    is_ambiguous_name,
-    is_schema,
-    is_secret_argument,
-    is_secret_number,
-    is_secret_text,
-)
-from zerostate._base.redaction.secret_patterns import (
-    JSON_ARGUMENT,
-    PRIVATE_KEY,
-    SECRET_PATTERNS,
-    SecretPattern,
-    fold,
-    may_hold_secret,
-)
+from zerostate._base.json_syntax import is_json
+from zerostate._base.redaction.redactor import Redactor, encoding_of
+from zerostate._base.redaction.secret_names import REDACTED, is_ambiguous_name
 from zerostate.semconv.model import Sensitivity
 from zerostate.semconv.sensitivity import SENSITIVITY
 from zerostate.telemetry.sanitising.config import (
@@ -38,12 +22,7 @@ from zerostate.telemetry.sanitising.config import (
     Action,
     SanitiseConfig,
 )
-from zerostate.telemetry.sanitising.json_redaction import redact_json
-from zerostate.telemetry.sanitising.json_text import (
-    is_json,
-    shorten_json,
-    starts_like_json,
-)
+from zerostate.telemetry.sanitising.json_text import shorten_json
 from zerostate.telemetry.sanitising.truncation import (
     STACKTRACE_SUFFIXES,
     TRUNCATED_TYPES,
@@ -74,15 +53,14 @@ MAX_CLEAN_TEXTS: Final = 256
 CLEAN_TEXT_CHARS: Final = range(65, 4097)
 """Limits of the cache of unchanged strings, such as SQL. The encoder caches shorter ones."""
 
-MAX_JSON_LEVELS: Final = 8
-"""Levels of JSON inside JSON strings that are parsed; deeper ones are plain text."""
-
 UNREGISTERED: Final[Sensitivity] = "guild"
 """Sensitivity class of attributes that are not in the registry."""
 
 _HASH_DIGITS: Final = 16
 
 _Plan = Literal["evidence", "keep", "truncate", "hash", "mask", "drop"]
+
+_Structure = TypeVar("_Structure")
 
 _STRICTNESS: Final[tuple[_Plan, ...]] = get_args(_Plan)
 """Actions ordered by strictness. A mapping entry uses the stricter of its own action and its parent's.
@@ -105,14 +83,12 @@ class Sanitiser:
     __slots__ = (
         "_clean_texts",
         "_config",
+        "_configured_keys",
         "_hash_key",
         "_max_chars",
-        "_may_hold_secret",
-        "_patterns",
         "_plans",
         "_quick_chars",
-        "_secret_names",
-        "_secret_patterns",
+        "_redactor",
         "sanitised",
     )
 
@@ -122,17 +98,19 @@ class Sanitiser:
         self.sanitised: Final[Counter[str]] = Counter()
         self._config: Final = config
         self._hash_key: Final = config.hash_key or os.urandom(32)
-        self._patterns: Final = [
-            (f"pattern.{name}", re.compile(text))
-            for name, text in config.patterns.items()
-        ]
-        self._secret_patterns: Final[tuple[SecretPattern, ...]] = (
-            SECRET_PATTERNS if config.enabled else ()
+        self._redactor: Final = Redactor(
+            config.secret_names,
+            [
+                (f"pattern.{name}", re.compile(text))
+                for name, text in config.patterns.items()
+            ],
+            is_enabled=config.enabled,
+            count=self._count,
         )
-        self._secret_names: Final = SecretNames(config.secret_names)
-        self._may_hold_secret: Final = (
-            _is_json_or_may_hold_secret if config.secret_names else may_hold_secret
-        )
+        # A log line names a nested value by its path.
+        self._configured_keys: Final = {
+            name for key in config.attributes for name in (key, key.rpartition(".")[2])
+        }
         self._plans: Final[dict[str, _Plan]] = {}
         self._clean_texts: Final[set[str]] = set()
         if "hash" in config.attributes.values() or config.audience != "operator":
@@ -146,7 +124,7 @@ class Sanitiser:
             longest_chars = sys.maxsize
         self._max_chars: Final = longest_chars
         # Maximum length of a string that the prefilter alone can clear.
-        self._quick_chars: Final = -1 if self._patterns else longest_chars
+        self._quick_chars: Final = -1 if config.patterns else longest_chars
 
     def __call__(self, key: str, value: AttributeValue) -> AttributeValue | None:
         """Return the exportable value of attribute `key`, or None to drop it.
@@ -186,6 +164,14 @@ class Sanitiser:
             self._count("error")
             return REDACTED
 
+    def mask_items(self, value: _Structure) -> _Structure:
+        """Mask the items of nested mappings and sequences that their keys or neighbours identify.
+
+        Other strings are not inspected, and keys with a configured action are left to it.
+        """
+        masked: _Structure = self._redactor.structure(value, self._configured_keys)
+        return masked
+
     # Rule selection
 
     def _plan(self, key: str) -> _Plan:
@@ -202,7 +188,7 @@ class Sanitiser:
         sensitivity = SENSITIVITY.get(key)
         if sensitivity is None:
             if self._config.enabled and (
-                self._secret_names.matches_attribute(key) or is_ambiguous_name(key)
+                self._redactor.names.matches_attribute(key) or is_ambiguous_name(key)
             ):
                 return "mask"
             sensitivity = UNREGISTERED
@@ -221,11 +207,13 @@ class Sanitiser:
         if plan == "evidence" and isinstance(value, bytes):
             return self._evidence(value)
         if plan == "mask":
-            if _is_secret(self._secret_names, key, value):
+            if self._redactor.names.is_secret(key, value):
                 return self._masked(value)
             plan = self._class_plan(UNREGISTERED)
         if isinstance(value, list | tuple | Mapping):
-            return self._nested(plan, value, depth + 1)
+            is_outermost = depth == 0 and plan != "hash"
+            masked = self.mask_items(value) if is_outermost else value
+            return self._nested(plan, masked, depth + 1)
         return self._leaf(plan, value)
 
     def _evidence(self, value: bytes) -> bytes | None:
@@ -249,8 +237,6 @@ class Sanitiser:
             self._count("too_deep")
             return None
         if isinstance(value, Mapping):
-            if self._config.enabled and (slot := self._secret_names.pair_secret(value)):
-                value = {**value, slot: self._masked(value[slot])}
             return _mark_if_truncated(
                 {
                     self.clean_text(str(key)): self._apply_plan(
@@ -263,10 +249,6 @@ class Sanitiser:
                 }
             )
         items = [self._apply_plan(plan, "", item, depth) for item in value]
-        if self._config.enabled and plan != "hash":
-            for index in range(1, len(value)):
-                if is_secret_argument(value[index - 1], value[index]):
-                    items[index] = self._masked(value[index])
         if all(map(operator.is_, items, value)):
             return value
         return _mark_if_truncated(items if isinstance(value, list) else tuple(items))
@@ -286,7 +268,7 @@ class Sanitiser:
         return self._text(plan, str(value))
 
     def _bytes(self, plan: _Plan, value: bytes) -> object:
-        encoding = _encoding_of(value)
+        encoding = encoding_of(value)
         text = self._text(plan, value.decode(encoding))
         if plan == "hash":
             return text
@@ -315,7 +297,7 @@ class Sanitiser:
 
     def _kept(self, key: str, text: str) -> str:
         cleaned = text
-        if len(text) > self._quick_chars or self._may_hold_secret(text):
+        if len(text) > self._quick_chars or self._redactor.may_hold_secret(text):
             cleaned = self._cleaned(text, keeps_end=key.endswith(STACKTRACE_SUFFIXES))
         if cleaned is text and len(text) in CLEAN_TEXT_CHARS:
             if len(self._clean_texts) >= MAX_CLEAN_TEXTS:
@@ -326,7 +308,7 @@ class Sanitiser:
     def _cleaned(self, text: str, *, keeps_end: bool = False) -> str:
         limit = self._max_chars
         if len(text) <= limit:
-            return self._scrubbed(text)
+            return self._redactor.text(text)
         self._count("too_long")
         if (short := self._short_json(text)) is not None:
             return short
@@ -338,12 +320,14 @@ class Sanitiser:
         bounded = shorten_json(text, scan_limit) if len(text) > scan_limit else text
         if bounded is None or not is_json(bounded):
             return None
-        short = shorten_json(self._scrubbed(bounded), self._max_chars, keeps_ends=True)
+        short = shorten_json(
+            self._redactor.text(bounded), self._max_chars, keeps_ends=True
+        )
         return None if short is None else TruncatedStr(short)
 
     def _truncate_tail(self, text: str) -> TruncatedStr:
         window = text[: self._max_chars + OVERLAP_CHARS]
-        cleaned = self._scrubbed(window)
+        cleaned = self._redactor.text(window)
         if len(window) < len(text):
             # The window may end in a partial secret that no pattern matches.
             cleaned = cleaned[: max(0, len(cleaned) - OVERLAP_CHARS)]
@@ -355,54 +339,10 @@ class Sanitiser:
         scan_limit = max(self._max_chars, MAX_VALUE_CHARS)
         if len(text) > scan_limit:
             text = truncate_middle(text, scan_limit)
-        cleaned = self._scrubbed(text)
+        cleaned = self._redactor.text(text)
         if len(cleaned) <= self._max_chars:
             return cleaned
         return truncate_middle(cleaned, self._max_chars)
-
-    def _scrubbed(self, text: str, json_level: int = 0) -> str:
-        is_suspect = bool(self._secret_patterns) and self._may_hold_secret(text)
-        if not (is_suspect or self._patterns):
-            return text
-        if json_level < MAX_JSON_LEVELS and is_json(text):
-            return self._scrubbed_json(text, json_level + 1)
-        if is_suspect:
-            text = self._redact_known_secrets(text)
-        for name, pattern in self._patterns:
-            text = self._replaced(name, pattern.sub(REDACTED, text), text)
-        return text
-
-    def _scrubbed_json(self, text: str, json_level: int) -> str:
-        # These may span several values: a key and its value, or the lines of a PEM file.
-        matches = [m.span() for _, rule in self._patterns for m in rule.finditer(text)]
-        if self._secret_patterns:
-            matches += [m.span() for m in PRIVATE_KEY.pattern.finditer(text) if m[1]]
-            matches += [m.span(1) for m in JSON_ARGUMENT.finditer(text)]
-        return redact_json(
-            text,
-            # Keys and short values repeat in every element of an array.
-            clean=cache(partial(self._scrubbed, json_level=json_level)),
-            names=self._secret_names if self._config.enabled else None,
-            matches=matches,
-            count_masked=partial(self._count, "secret_name"),
-        )
-
-    def _redact_known_secrets(self, text: str) -> str:
-        folded = fold(text)
-        for secret_pattern in self._secret_patterns:
-            if contains_any(folded, secret_pattern.triggers):
-                new = self._replaced(
-                    secret_pattern.name, secret_pattern.redact(text, folded), text
-                )
-                if new is not text:
-                    text, folded = new, fold(new)
-        return text
-
-    def _replaced(self, rule: str, new: str, old: str) -> str:
-        if new == old:
-            return old
-        self._count(rule)
-        return new
 
     def _count(self, rule: str) -> None:
         # No lock: a finaliser or signal handler may end a span in the middle of this.
@@ -423,30 +363,6 @@ def build_sanitiser(
     """
     longest = max(allowed_chars or 0, DEFAULT_VALUE_CHARS)
     return Sanitiser(config if config is not None else SanitiseConfig(), longest)
-
-
-def _is_json_or_may_hold_secret(text: str) -> bool:
-    return starts_like_json(text) is not None or may_hold_secret(text)
-
-
-def _is_secret(names: SecretNames, key: str, value: object) -> bool:
-    """Return whether `value`, stored under the secret name `key`, must be masked."""
-    if is_ambiguous_name(key) and not names.matches_attribute(key):
-        return is_secret_text(key, value)
-    if isinstance(value, bool | None):
-        return False
-    if isinstance(value, int | float):
-        return is_secret_number(key, value)
-    return not is_schema(value)
-
-
-def _encoding_of(value: bytes) -> str:
-    """Return UTF-8 for JSON, otherwise Latin-1, which preserves every byte."""
-    try:
-        is_utf8_json = value.startswith((b"{", b"[")) and is_json(value.decode())
-    except UnicodeDecodeError:
-        is_utf8_json = False
-    return "utf-8" if is_utf8_json else "latin-1"
 
 
 def _mark_if_truncated(value: dict[str, Any] | Sequence[Any]) -> object:

@@ -2,13 +2,13 @@
 
 import pytest
 
+from zerostate._base.redaction.redactor import Redactor
 from zerostate._base.redaction.secret_names import (
     SecretNames,
     is_ambiguous_name,
     is_model_token,
     is_placeholder,
     is_schema,
-    is_secret_argument,
     is_secret_number,
     is_secret_text,
     plain_name,
@@ -85,7 +85,9 @@ def test_placeholder_has_only_ascii_names():
     ],
 )
 def test_argument_is_secret_after_a_secret_option(previous, argument, is_secret):
-    assert is_secret_argument(previous, argument) is is_secret
+    masked = Redactor().structure([previous, argument])
+
+    assert masked == [previous, "[redacted]" if is_secret else argument]
 
 
 @pytest.mark.parametrize(
@@ -161,4 +163,6 @@ def test_value_without_a_defining_keyword_is_no_schema(value):
     ],
 )
 def test_pair_is_secret_if_its_name_is(pair, key):
-    assert NAMES.pair_secret(pair) == key
+    masked = Redactor(("card_number",)).structure(pair)
+
+    assert masked == (pair | {key: "[redacted]"} if key else pair)

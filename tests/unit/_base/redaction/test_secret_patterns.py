@@ -58,6 +58,14 @@ SAMPLES = {
         f"{name}=«a»"
         for name in ("passwd", "pwd", "credential", "mnemonic", "seedphrase", "apikey", "secret")
     ],
+    "sql_password": ["password '«a»'", "user a identified by «b»"],
+    "inserted_value": [
+        "into t (a, secret) values ('b,', '«c»'), (f('d', 1), g('«e»')) returning 'f'",
+        "into t (pwd) value ('«a''b»'); into u (a) values ('b'); into v (pwd) values ('«c»",
+    ],
+    "program_option": ["curl -su a:«b» -U c:«d»", "sshpass -p «a1» ssh -p 22 b"],
+    "named_item": ["('secret', '«a1»')", "'b', 'x-token', '«a1»', 'c'"],
+    "xml_element": ["<a:token>«b c»</a:token>"],
     "quoted_name": ["x 'pass': '«a»'", "x 'api_keys': ['«a»']"],
     "name_value_pair": [
         f"x {q}name{q}: {q}secret{q}, {q}value{q}: {q}«a»{q}" for q in ('"', "'", '\\"')

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
+from zerostate._base.redaction.json_redaction import redact_json
 from zerostate._base.redaction.secret_names import SecretNames
-from zerostate.telemetry.sanitising.json_redaction import redact_json
 
 NAMES = SecretNames()
 OPERATIONS = "get put post patch delete head options parameters summary"

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import cache
 from typing import Final
 
+from zerostate._base.json_syntax import DECODER, STRING
 from zerostate._base.redaction.secret_names import (
     PAIR_NAME_KEYS,
     PAIR_VALUE_KEYS,
@@ -17,7 +18,6 @@ from zerostate._base.redaction.secret_names import (
     is_secret_number,
     is_secret_text,
 )
-from zerostate.telemetry.sanitising.json_text import DECODER, STRING
 
 _MASK: Final = f'"{REDACTED}"'
 _MAX_NUMBER_CHARS: Final = 64
