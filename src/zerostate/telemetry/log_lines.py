@@ -16,10 +16,12 @@ from opentelemetry.util.types import AttributeValue
 from typing_extensions import override
 
 from zerostate._base.control_characters import COLOUR_CODE
+from zerostate._base.redaction.secret_names import REDACTED
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry.bound_ids import bound_ids
 from zerostate.telemetry.outcome import error_type, first_failure, message_of
 from zerostate.telemetry.sanitising.json_text import shorten_json
+from zerostate.telemetry.sanitising.sanitiser import Sanitiser, build_sanitiser
 from zerostate.telemetry.sanitising.truncation import TruncatedStr
 
 Sanitise = Callable[[str, AttributeValue], AttributeValue | None]
@@ -76,12 +78,20 @@ class LogValueNormaliser:
 
     Args:
         sanitise: Called with each value after truncation; nested values are named
-            ``outer.inner``. If it raises, the value is replaced and counted.
+            ``outer.inner``. If it raises, the value is replaced and counted. The default
+            redacts known secrets.
     """
 
     def __init__(self, sanitise: Sanitise | None = None) -> None:
-        self._sanitise = sanitise
+        self._sanitise = sanitise or build_sanitiser(allowed_chars=2 * MAX_STACK_CHARS)
         self.failed_values = 0
+
+    def fields(self, values: Mapping[str, object]) -> dict[str, JsonValue]:
+        """Return the fields of one logging call, which may identify each other as secret."""
+        fields = {name: self.field(name, value) for name, value in values.items()}
+        if fields and isinstance(self._sanitise, Sanitiser):
+            return self._sanitise.mask_items(fields)
+        return fields
 
     def field(self, key: str, value: object, depth: int = 0) -> JsonValue:
         """Return `value` as a JSON value, or None if it should be dropped."""
@@ -90,6 +100,11 @@ class LogValueNormaliser:
                 return self._mapping(key, value, depth)
             if isinstance(value, list | tuple | AbstractSet):
                 return self._items(key, value, depth)
+        if isinstance(value, bytes | bytearray):
+            # No secret could be recognised in the hexadecimal form.
+            text = bytes(value[:MAX_TEXT_CHARS]).decode("latin-1")
+            if REDACTED in str(self._clean(key, text)):
+                return REDACTED
         return self._clean(key, self._scalar(value))
 
     def text(self, key: str, text: str) -> str:
@@ -151,7 +166,7 @@ class LogValueNormaliser:
         if isinstance(value, str) and "\x1b" in value:
             # A code between a name and its value would hide a secret from the sanitiser.
             value = type(value)(COLOUR_CODE.sub("", value))
-        if self._sanitise is None or value is None:
+        if value is None:
             return value
         try:
             cleaned = self._sanitise(key, value)
@@ -160,9 +175,13 @@ class LogValueNormaliser:
             return _NOT_SANITISED
         if cleaned is None:
             return None
-        if cleaned is value and type(value) is str and len(value) <= MAX_TEXT_CHARS:
-            return value
-        plain = self._plain(cleaned)
+        if isinstance(cleaned, str) and isinstance(value, str):
+            # The value is already truncated, and a mask may be longer than its secret.
+            plain: JsonValue = shortened(
+                str.__str__(cleaned), max(MAX_TEXT_CHARS, 2 * len(value))
+            )
+        else:
+            plain = self._plain(cleaned)
         return (
             TruncatedStr(plain)
             if type(value) is TruncatedStr and type(plain) is str
@@ -219,6 +238,7 @@ class JsonLineFormatter(logging.Formatter):
         service: Value of ``service.name``.
         fields: Constant fields added to every line.
         sanitise: Applied to every value from the logging call, exception or bound ids.
+            The default redacts known secrets.
     """
 
     def __init__(
@@ -330,9 +350,10 @@ class JsonLineFormatter(logging.Formatter):
     ) -> None:
         reserved = _RESERVED | entry.keys()
         names = [key for key in call_fields if key not in skipped]
-        for key in names[:MAX_ITEMS]:
-            name = self._cleaner.describe(key)
-            value = self._cleaner.field(name, call_fields[key])
+        values = {
+            self._cleaner.describe(key): call_fields[key] for key in names[:MAX_ITEMS]
+        }
+        for name, value in self._cleaner.fields(values).items():
             if name not in reserved:
                 entry[name] = value
             elif entry.get(name) != value:

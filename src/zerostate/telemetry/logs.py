@@ -120,7 +120,7 @@ def configure_stdlib_logs(
         stream: Output stream; defaults to standard error.
         fields: Constant fields for every line, such as ``service.version``.
         sanitise: Called with each field name and value; returns the value to write, or None
-            to drop it.
+            to drop it. The default, ``build_sanitiser()``, redacts known secrets.
 
     Raises:
         ConfigError: `service` is empty or `level` is invalid. Logging is left unchanged.

@@ -17,6 +17,7 @@ from zerostate.telemetry.log_lines import (
     MAX_TEXT_CHARS,
     JsonLineFormatter,
 )
+from zerostate.telemetry.sanitising import SanitiseConfig, build_sanitiser
 from zerostate.testing import SpanRecorder
 
 
@@ -296,3 +297,49 @@ def test_colour_codes_hide_no_secret_in_fields_or_exceptions():
 
 def test_message_that_is_an_object_is_converted_as_logging_does():
     assert entry(record(ValueError("no %s"), "card"))["message"] == "no card"
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"api_key": "hunter2"},
+        {"note": "postgres://shop:hunter2@db/shop"},
+        {"env": [{"name": "DB_PASSWORD", "value": "hunter2"}]},
+        {"key": "DB_PASSWORD", "value": "hunter2"},
+        {"login": {"password": {"old": "hunter2"}}},
+        {"form": {"csrftoken": "hunter2"}},
+        {"command": ["db", "--password", "hunter2"]},
+        {"headers": [("Authorization", "Token hunter2")]},
+        {"body": b"password=hunter2"},
+    ],
+)
+def test_secret_in_field_is_redacted_by_default(fields):
+    line = json.dumps(entry(record(**fields)))
+
+    assert "[redacted]" in line
+    assert "hunter2" not in line
+    assert b"hunter2".hex() not in line
+
+
+def test_configured_action_of_a_secret_field_applies():
+    config = SanitiseConfig(attributes={"api_key": "hash", "user.token": "keep"})
+    fields = {"api_key": "hunter2", "user": {"token": "shown"}}
+
+    line = entry(record(**fields), sanitise=build_sanitiser(config))
+
+    assert line["api_key"] not in ("hunter2", "[redacted]")
+    assert line["user"] == {"token": "shown"}
+
+
+def test_disabled_sanitiser_leaves_secrets():
+    sanitise = build_sanitiser(SanitiseConfig(enabled=False))
+
+    assert entry(record(password="a"), sanitise=sanitise)["password"] == "a"
+
+
+def test_redacted_stack_trace_retains_its_end():
+    error = ValueError(f"{'x' * MAX_STACK_CHARS} password=hunter2 last")
+
+    stack = entry(record(exc=error))["exception"]["stacktrace"]
+
+    assert stack.endswith("password=[redacted] last\n")
