@@ -4,8 +4,11 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
+from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar, final
+
+from google.protobuf.message import DecodeError
 
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
 from zerostate.stack.collector.auth_failure_log import AuthFailureLog
@@ -24,9 +27,16 @@ from zerostate.stack.otlp import (
     decode_json,
     decode_protobuf,
 )
+from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.otlp.json_codec.json_transcode import transcode_json
+from zerostate.stack.otlp.masking import (
+    MaskedRequest,
+    find_mark,
+    mask_request,
+    repair_request,
+)
 from zerostate.stack.server.memory_budget import MEMORY, Pool
-from zerostate.stack.store import Accepted, ProtobufWriter, Writer
+from zerostate.stack.store import Accepted, LogWriter, ProtobufWriter, Writer
 from zerostate.stack.store.capabilities.erasure import REJECTION
 from zerostate.stack.store.writing.request_dedup import RequestCache
 
@@ -38,6 +48,8 @@ Decoding takes about 3 ms, or 50 ms in the worst case (JSON with thousands of em
 
 _INLINE_INFLATE_BYTES: Final = 128 * 1024
 """Maximum size to decompress on the event loop, which then costs less than using a thread."""
+
+_MALFORMED: Final = "invalid protobuf"
 
 _Request = TypeVar("_Request")
 
@@ -191,6 +203,47 @@ class Ingest:
             self.ledger.refuse("malformed")
             raise
 
+    async def write(
+        self, writer: LogWriter, body: bytes, signal: PipelineSignal
+    ) -> Accepted:
+        """Mask the secrets in a protobuf request, and pass it to `writer`.
+
+        If `writer` cannot decode the request, it gets the items that can be repaired.
+
+        Raises:
+            BusyError: The decode queue is full or timed out. Nothing was stored.
+            OtlpDecodeError: `body` is not a valid export request. Nothing was stored.
+            StoreUnavailableError: The store cannot write. The client may retry.
+        """
+        request = MaskedRequest(body)
+        # Most requests have no mark, and a small one is searched faster than it is queued.
+        if len(body) > _INLINE_DECODE_BYTES or find_mark(body) < len(body):
+            request = await self.decode(body, partial(mask_request, signal=signal))
+        try:
+            return await self._write(writer, request)
+        except (OtlpDecodeError, DecodeError):
+            # Even a small request can take too long to repair on the event loop.
+            repair = partial(repair_request, body, signal)
+        try:
+            return await self._write(writer, await self.decoding.run(repair))
+        except OtlpDecodeError:
+            self.ledger.refuse("malformed")
+            raise
+
+    async def _write(self, writer: LogWriter, request: MaskedRequest) -> Accepted:
+        try:
+            accepted = await writer.write_protobuf(request.body)
+        except StoreUnavailableError:
+            self.ledger.refuse("store_unavailable")
+            raise
+        if not request.malformed:
+            return accepted
+        return replace(
+            accepted,
+            rejected_spans=accepted.rejected_spans + request.malformed,
+            rejected_because=_MALFORMED,
+        )
+
     async def _store_once(
         self, writer: ProtobufWriter, body: bytes, transport: Transport, *, shield: bool
     ) -> Accepted:
@@ -219,12 +272,8 @@ class Ingest:
         self, writer: ProtobufWriter, body: bytes, transport: Transport
     ) -> Accepted:
         try:
-            accepted = await writer.write_protobuf(body)
-        except OtlpDecodeError:
-            self.ledger.refuse("malformed")
-            raise
+            accepted = await self.write(writer, body, "traces")
         except StoreUnavailableError:
-            self.ledger.refuse("store_unavailable")
             self.ledger.refused_spans[self._receiver, transport] += count_spans(body)
             raise
         self.ledger.accepted_spans[self._receiver, transport] += accepted.span_count

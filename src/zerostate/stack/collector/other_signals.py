@@ -13,13 +13,12 @@ from copy import copy
 from functools import partial
 from typing import Final, final
 
-from zerostate.errors import OtlpDecodeError, StoreUnavailableError
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.otlp import Signal, SignalName, logs_from_json
 from zerostate.stack.otlp.json_codec.metric_json import metrics_from_json
 from zerostate.stack.otlp.log_decoder import NO_LOGS, with_arrival_time
 from zerostate.stack.running import RunningIntake
-from zerostate.stack.store import Accepted, LogWriter
+from zerostate.stack.store import LogWriter
 
 MAX_SERVICES: Final = 10_000
 """Maximum number of services to warn. Further services get empty success responses."""
@@ -72,29 +71,35 @@ class OtherSignals:
             OtlpDecodeError: `body` is not a valid export request for this signal.
             StoreUnavailableError: The store cannot write. The client may retry.
         """
-        running = self._running
-        if signal.name == "logs" and running and running.may_have_heartbeats(body):
-            if is_json:
-                decode = partial(logs_from_json, observed_ns=time.time_ns())
-                body = await self._ingest.decode(body, decode)
-            rest, rejected, message = await running.take_heartbeats(body)
-            if rest is not None:
-                also_rejected, problem = await self._accept(signal, rest, is_json=False)
-                rejected, message = rejected + also_rejected, message or problem
-        else:
-            rejected, message = await self._accept(signal, body, is_json=is_json)
-        return signal.answer(rejected, message, is_json=is_json)
+        is_logs = signal.name == "logs"
+        writer, running = self._logs if is_logs else self._metrics, self._running
+        if not (is_logs and running and running.may_have_heartbeats(body)):
+            running = None
+        if writer is None and running is None:
+            rejected, message = await self._discard(signal, body, is_json=is_json)
+            return signal.answer(rejected, message, is_json=is_json)
+        malformed: list[str] = []
+        request: bytes | None = body
+        rejected, message = 0, ""
+        if is_json:
+            request = await self._ingest.decode(body, _converter(signal, malformed))
+            if is_logs and not request and body != b"{}":
+                message = NO_LOGS
+        if running and request is not None:
+            request, rejected, message = await running.take_heartbeats(request)
+        if request is not None:
+            also_rejected, problem = await (
+                self._store(writer, signal, request)
+                if writer is not None
+                else self._discard(signal, request, is_json=False)
+            )
+            rejected, message = rejected + also_rejected, message or problem
+        message = malformed[0] if malformed else message
+        return signal.answer(rejected + len(malformed), message, is_json=is_json)
 
-    async def _accept(
+    async def _discard(
         self, signal: Signal, body: bytes, *, is_json: bool
     ) -> tuple[int, str]:
-        if signal.name == "logs" and self._logs is not None:
-            return await self._store(self._logs, body, is_json=is_json)
-        if signal.name == "metrics" and self._metrics is not None:
-            if is_json:
-                body = await self._ingest.decode(body, metrics_from_json)
-            accepted = await self._write(self._metrics, body)
-            return accepted.rejected_spans, accepted.rejected_because
         counts = await self._ingest.decode(body, partial(signal.count, is_json=is_json))
         items, message = counts.total(), ""
         self._ingest.ledger.leave_unstored(signal.name, items)
@@ -106,32 +111,17 @@ class OtherSignals:
         return items, message
 
     async def _store(
-        self, logs: LogWriter, body: bytes, *, is_json: bool
+        self, writer: LogWriter, signal: Signal, body: bytes
     ) -> tuple[int, str]:
-        """Store log records and return the rejected count and a message for the client."""
-        ledger = self._ingest.ledger
-        problem = ""
-        if is_json:
-            decode = partial(logs_from_json, observed_ns=time.time_ns())
-            original, body = body, await self._ingest.decode(body, decode)
-            problem = "" if body or original == b"{}" else NO_LOGS
-        else:
+        """Store a protobuf request, and return the rejected count and a message for the client."""
+        is_logs = signal.name == "logs"
+        if is_logs:
             stamp = partial(with_arrival_time, arrival_ns=time.time_ns())
             body = await self._ingest.decode(body, stamp)
-        accepted = await self._write(logs, body)
-        if self._counts_stored and not accepted.is_repeated:
-            ledger.store_logs(accepted.span_count)
-        return accepted.rejected_spans, accepted.rejected_because or problem
-
-    async def _write(self, writer: LogWriter, body: bytes) -> Accepted:
-        try:
-            return await writer.write_protobuf(body)
-        except OtlpDecodeError:
-            self._ingest.ledger.refuse("malformed")
-            raise
-        except StoreUnavailableError:
-            self._ingest.ledger.refuse("store_unavailable")
-            raise
+        accepted = await self._ingest.write(writer, body, signal.name)
+        if is_logs and self._counts_stored and not accepted.is_repeated:
+            self._ingest.ledger.store_logs(accepted.span_count)
+        return accepted.rejected_spans, accepted.rejected_because
 
     def _warn_once(self, signal: SignalName, services: Iterable[str]) -> bool:
         """Log a warning once per service, and return whether any warning was logged."""
@@ -148,3 +138,10 @@ class OtherSignals:
                 advice,
             )
         return True
+
+
+def _converter(signal: Signal, rejected: list[str]) -> Callable[[bytes], bytes]:
+    """Return the conversion from JSON to protobuf, which appends its reasons to `rejected`."""
+    if signal.name == "logs":
+        return partial(logs_from_json, observed_ns=time.time_ns(), rejected=rejected)
+    return partial(metrics_from_json, rejected=rejected)

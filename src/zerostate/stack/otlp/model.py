@@ -18,6 +18,27 @@ SPAN_ID_BYTES: Final = 8
 MAX_VALUE_DEPTH: Final = 32
 """Maximum nesting depth of an attribute value, which prevents stack overflows."""
 
+MAX_RECEIVED_DEPTH: Final = 30
+"""Depth at which a received value is truncated.
+
+Protobuf's parsers accept 100 levels of messages. A map takes three, and a request up to eight.
+"""
+
+TOO_DEEP: Final = f"[truncated: nested deeper than {MAX_RECEIVED_DEPTH} levels]"
+"""Replaces the arrays and maps below `MAX_RECEIVED_DEPTH`."""
+
+ITEM_TYPES: Final = frozenset(
+    (
+        "Span",
+        "LogRecord",
+        "NumberDataPoint",
+        "HistogramDataPoint",
+        "ExponentialHistogramDataPoint",
+        "SummaryDataPoint",
+    )
+)
+"""The names of the messages that are accepted or rejected individually."""
+
 AnyValue: TypeAlias = (
     "str | bool | int | float | bytes | tuple[AnyValue, ...] | ValueMap | None"
 )

@@ -35,8 +35,6 @@ def processing_heartbeats(
         for step in pipeline.processors
         if pipeline.signal == "logs" and _removes_from_spans(step)
     )
-    if not steps:
-        return writer
     distinct = tuple({step.id: step for step in steps}.values())
     store = Component("zerostate", STORE, NoSettings())
     chain = Pipeline("heartbeats", (), distinct, (store,))

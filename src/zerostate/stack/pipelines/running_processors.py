@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Iterable
 from typing import Any, final
 
+from zerostate.stack.otlp.masking import mask_request
 from zerostate.stack.pipelines.components import STORE, Pipeline
 from zerostate.stack.pipelines.consumer import Consumer
 from zerostate.stack.pipelines.dropped_spans import DroppedSpans
@@ -52,7 +53,9 @@ class RunningProcessors:
         Raises:
             OtlpDecodeError: `body` is not a valid request.
         """
-        spans, _ = await asyncio.to_thread(SpanBatch.decode, body)
+        # A heartbeat's span is encoded in its body, where masking on arrival misses it.
+        masked = await asyncio.to_thread(mask_request, body, "traces")
+        spans, _ = await asyncio.to_thread(SpanBatch.decode, masked.body)
         if spans is None:
             return []
         async with self._lock:

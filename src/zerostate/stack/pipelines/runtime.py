@@ -188,7 +188,7 @@ class Pipelines:
         exporters = [
             self._exporter(exporter, pipeline.signal) for exporter in pipeline.exporters
         ]
-        if pipeline.signal == "metrics" and pipeline.processors:
+        if pipeline.signal == "metrics":
             for index, component in enumerate(pipeline.exporters):
                 if component.kind in SENDERS:
                     stats = self.metric_exporters[component.id]

@@ -54,10 +54,9 @@ def test_value_with_two_types_is_accepted_only_in_metrics():
         decode(IDS | {"attributes": [{"key": "a", "value": value}]})
 
 
-def test_nesting_in_metrics_is_limited_like_that_of_protobuf():
+def test_deep_value_in_metrics_is_truncated():
     def nested(depth):
         return {"arrayValue": {"values": [nested(depth - 1)]}} if depth else {}
 
-    assert decode_point(nested(46)).attributes
-    with pytest.raises(OtlpDecodeError, match="deeper than 100 levels"):
-        decode_point(nested(47))
+    assert "truncated" not in str(decode_point(nested(30)))
+    assert "[truncated: nested deeper than 30 levels]" in str(decode_point(nested(31)))

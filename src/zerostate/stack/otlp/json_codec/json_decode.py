@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from opentelemetry.proto.trace.v1.trace_pb2 import TracesData
 
+from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.json_codec.json_fields import JsonObject, as_object
 from zerostate.stack.otlp.json_codec.json_messages import message_from_json
 from zerostate.stack.otlp.json_codec.json_text import json_objects
@@ -22,7 +23,8 @@ def decode_json(body: bytes) -> DecodedRequest:
     is repaired or dropped.
 
     Raises:
-        OtlpDecodeError: `body` is not a valid request. The message names the field.
+        OtlpDecodeError: `body` is not a valid request, or has only malformed spans. The
+            message names the field.
     """
     return decode_json_objects(json_objects(body))
 
@@ -30,12 +32,17 @@ def decode_json(body: bytes) -> DecodedRequest:
 def decode_json_objects(objects: Iterable[JsonObject]) -> DecodedRequest:
     validator = SpanValidator()
     resource_spans: list[ResourceSpans] = []
+    malformed: list[str] = []
     has_content = False
     for document in objects:
         has_content = has_content or bool(document)
         result = document.get("result")
         request = document if result is None else as_object(result, "result")
-        message = message_from_json(TracesData, request)
+        message = message_from_json(TracesData, request, malformed)
         resource_spans += validated_spans(message.resource_spans, validator)
+    if malformed and not validator.accepted:
+        raise OtlpDecodeError(malformed[0])
+    for reason in malformed:
+        validator.reject(reason)
     groups = tuple(resource_spans)
     return validator.request(groups, encode_protobuf(groups), has_content=has_content)

@@ -39,7 +39,12 @@ from zerostate.stack.otlp.json_codec.json_fields import (
     to_int,
     to_text,
 )
-from zerostate.stack.otlp.model import MAX_VALUE_DEPTH, id_problem
+from zerostate.stack.otlp.model import (
+    ITEM_TYPES,
+    MAX_RECEIVED_DEPTH,
+    TOO_DEEP,
+    id_problem,
+)
 from zerostate.stack.otlp.validation import is_valid_link
 
 _IDS: Final = ("traceId", "spanId", "parentSpanId")
@@ -47,9 +52,6 @@ _IDS: Final = ("traceId", "spanId", "parentSpanId")
 _PLAIN_POINT_KEYS: Final = frozenset(
     ("attributes", "startTimeUnixNano", "timeUnixNano", "asDouble", "asInt")
 )
-
-_MAX_MESSAGE_DEPTH: Final = 100
-"""Nesting of messages that protobuf's parsers accept."""
 
 _RANGES: Final = {
     FieldDescriptor.CPPTYPE_INT32: (INT32_MIN, INT32_MAX),
@@ -72,31 +74,45 @@ class _Field(NamedTuple):
     parse: _Parser
 
 
-def message_from_json(message_type: type[_Message], document: JsonObject) -> _Message:
+class _Conversion(NamedTuple):
+    is_metrics: bool
+    rejected: list[str] | None
+
+
+def message_from_json(
+    message_type: type[_Message],
+    document: JsonObject,
+    rejected: list[str] | None = None,
+) -> _Message:
     """Convert a parsed request. Invalid ids are left to `validation`.
 
-    Metrics follow protobuf's rules: of several alternatives, the last one in the schema
-    counts, and a deeply nested value is left to the store, which rejects only its point.
+    Values are truncated at `MAX_RECEIVED_DEPTH`. Metrics follow protobuf's rules: of several
+    alternatives, the last one in the schema counts.
+
+    Args:
+        message_type: The type of the request.
+        document: The request.
+        rejected: If given, a malformed span, log record or data point is omitted, and the
+            reason is appended to this list.
 
     Raises:
         OtlpDecodeError: A field is malformed. The message names it.
     """
-    is_metrics = issubclass(message_type, MetricsData)
-    arguments = _arguments(message_type, document, "request", 0, is_metrics=is_metrics)
-    return message_type(**arguments)
+    conversion = _Conversion(issubclass(message_type, MetricsData), rejected)
+    return message_type(**_arguments(message_type, document, "request", 0, conversion))
 
 
 def _arguments(
-    message_type: type, raw: object, field_name: str, depth: int, *, is_metrics: bool
+    message_type: type,
+    raw: object,
+    field_name: str,
+    depth: int,
+    conversion: _Conversion,
 ) -> dict[str, Any]:
-    """Return the constructor arguments of a message.
-
-    `depth` counts the enclosing arrays and maps or, in metrics, all enclosing messages.
-    """
+    """Return the constructor arguments of a message inside `depth` arrays and maps."""
     owner = raw if isinstance(raw, dict) else as_object(raw, field_name)
-    if is_metrics or message_type is ArrayValue or message_type is KeyValueList:
-        depth = _deeper(depth, _MAX_MESSAGE_DEPTH if is_metrics else MAX_VALUE_DEPTH)
     fields, arguments = _fields(message_type), {}
+    depth += message_type is ArrayValue or message_type is KeyValueList
     try:
         for key, value in owner.items():
             if value is None or key not in fields:
@@ -105,22 +121,24 @@ def _arguments(
             if key != json_name and owner.get(json_name) is not None:
                 continue  # Of both spellings, the standard one counts.
             if is_repeated:
-                arguments[name] = _items(
-                    fields[key], owner, depth, is_metrics=is_metrics
-                )
-            elif nested_type:
-                arguments[name] = _arguments(
-                    nested_type, value, json_name, depth, is_metrics=is_metrics
-                )
-            else:
+                arguments[name] = _items(fields[key], owner, depth, conversion)
+            elif nested_type is None:
                 arguments[name] = parse(value, json_name)
+            elif depth == MAX_RECEIVED_DEPTH and message_type is AnyValue:
+                return {"string_value": TOO_DEEP}
+            else:
+                arguments[name] = _arguments(
+                    nested_type, value, json_name, depth, conversion
+                )
     except OtlpDecodeError:
         # A span or link that will be dropped must not fail the entire request.
         if ids := _invalid_ids(message_type, owner):
             return ids
         raise
-    if (is_metrics or message_type is AnyValue) and len(arguments) > 1:
-        return _resolve_alternatives(fields, arguments, is_metrics=is_metrics)
+    if (conversion.is_metrics or message_type is AnyValue) and len(arguments) > 1:
+        return _resolve_alternatives(
+            fields, arguments, is_metrics=conversion.is_metrics
+        )
     return arguments
 
 
@@ -134,24 +152,34 @@ def _resolve_alternatives(
     raise OtlpDecodeError(f"value: both {first} and {second} are set")
 
 
-def _items(field: _Field, owner: JsonObject, depth: int, *, is_metrics: bool) -> object:
+def _items(
+    field: _Field, owner: JsonObject, depth: int, conversion: _Conversion
+) -> object:
     key, item_type = field.json_name, field.message_type
-    if key == "entityRefs" and not is_metrics:
+    if key == "entityRefs" and not conversion.is_metrics:
         return []  # Spans and log records are stored without them.
     if item_type is None:
         return [field.parse(item, key) for item in as_values(owner, key)]
     # In an array attribute, null is an element without a value.
     items = as_values(owner, key) if item_type is AnyValue else as_list(owner, key)
-    if item_type is KeyValue or item_type is NumberDataPoint:
-        convert_plain = _string_attribute if item_type is KeyValue else _number_point
+    if item_type is KeyValue:
         return [
-            convert_plain(item)
-            or _arguments(item_type, item, key, depth, is_metrics=is_metrics)
+            _string_attribute(item)
+            or _arguments(KeyValue, item, key, depth, conversion)
             for item in items
         ]
-    return [
-        _arguments(item_type, item, key, depth, is_metrics=is_metrics) for item in items
-    ]
+    converted = []
+    for item in items:
+        try:
+            plain = _number_point(item) if item_type is NumberDataPoint else None
+            converted.append(
+                plain or _arguments(item_type, item, key, depth, conversion)
+            )
+        except OtlpDecodeError as error:
+            if conversion.rejected is None or item_type.__name__ not in ITEM_TYPES:
+                raise
+            conversion.rejected.append(str(error))
+    return converted
 
 
 def _number_point(raw: Any) -> dict[str, Any] | None:  # noqa: ANN401  # parsed JSON
@@ -188,12 +216,6 @@ def _string_attribute(raw: Any) -> dict[str, Any] | None:  # noqa: ANN401  # par
     except (AttributeError, KeyError, TypeError):
         return None
     return {"key": key, "value": {"string_value": text}} if is_plain else None
-
-
-def _deeper(depth: int, max_depth: int) -> int:
-    if depth >= max_depth:
-        raise OtlpDecodeError(f"attribute value nested deeper than {max_depth} levels")
-    return depth + 1
 
 
 def _invalid_ids(message_type: type[Message], owner: JsonObject) -> dict[str, bytes]:

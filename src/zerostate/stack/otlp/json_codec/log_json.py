@@ -6,16 +6,21 @@ from zerostate.stack.otlp.json_codec.json_messages import message_from_json
 from zerostate.stack.otlp.json_codec.json_text import json_objects
 
 
-def logs_from_json(body: bytes, observed_ns: int) -> bytes:
+def logs_from_json(
+    body: bytes, observed_ns: int, rejected: list[str] | None = None
+) -> bytes:
     """Convert an ``ExportLogsServiceRequest`` from OTLP/JSON to protobuf.
 
     Concatenated requests are merged; see `decode_json` for other accepted variants.
-    Records without any timestamp get `observed_ns` as their observed time.
+    Records without any timestamp get `observed_ns` as their observed time. For `rejected`,
+    see `message_from_json`.
 
     Raises:
         OtlpDecodeError: `body` is not a valid request. The message names the field.
     """
-    requests = [message_from_json(LogsData, each) for each in json_objects(body)]
+    requests = [
+        message_from_json(LogsData, each, rejected) for each in json_objects(body)
+    ]
     for request in requests:
         for group in request.resource_logs:
             for scope in group.scope_logs:

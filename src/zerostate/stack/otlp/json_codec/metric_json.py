@@ -25,19 +25,25 @@ _TYPES_WITH_EXEMPLARS: Final = ("gauge", "sum", "histogram", "exponentialHistogr
 _IDS: Final = ("traceId", "spanId")
 
 
-def metrics_from_json(body: bytes) -> bytes:
+def metrics_from_json(body: bytes, rejected: list[str] | None = None) -> bytes:
     """Convert one or more ``ExportMetricsServiceRequest`` from OTLP/JSON to protobuf.
+
+    For `rejected`, see `message_from_json`.
 
     Raises:
         OtlpDecodeError: `body` is not a valid request. The message names the field.
     """
-    return b"".join(map(metrics_from_document, json_objects(body)))
+    return b"".join(
+        metrics_from_document(each, rejected) for each in json_objects(body)
+    )
 
 
-def metrics_from_document(document: JsonObject) -> bytes:
+def metrics_from_document(
+    document: JsonObject, rejected: list[str] | None = None
+) -> bytes:
     """Like `metrics_from_json`, for a parsed request."""
     try:
-        request = message_from_json(MetricsData, document)
+        request = message_from_json(MetricsData, document, rejected)
     except OtlpDecodeError as error:
         raise OtlpDecodeError(f"invalid metrics request: {error}") from error
     return request.SerializeToString()

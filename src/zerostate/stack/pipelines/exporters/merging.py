@@ -1,4 +1,4 @@
-"""Merging of the data points that a processor made indistinguishable.
+"""Merging of the data points that masking or a processor made indistinguishable.
 
 OTLP allows one value per series and time. Of several, Prometheus keeps one or rejects
 the whole request.
