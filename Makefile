@@ -147,6 +147,7 @@ $(BENCH)/.installed: requirements/bench.lock $(FULL)
 docs: $(FULL) ## Regenerate the reference pages and check the documentation
 	@$(VENV)/bin/python tools/generators/generate_references.py
 	@$(VENV)/bin/python tools/generators/generate_semconv.py
+	@$(VENV)/bin/python tools/generators/generate_collector_file.py
 	@$(VENV)/bin/pytest -q tests/architecture/test_docs.py
 
 docs-site: $(SITE)/.installed ## Build the manual's searchable site and llms.txt into build/site
