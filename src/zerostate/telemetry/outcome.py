@@ -28,7 +28,8 @@ def record_block_exit(span: Span, exc: BaseException) -> None:
     """Record on `span` that its block exited with `exc`.
 
     A failure sets the status to ERROR with ``error.type``. Cancellation and
-    ``KeyboardInterrupt`` set ``zerostate.cancelled`` and leave the status unset.
+    ``KeyboardInterrupt`` set ``zerostate.cancelled`` and leave the status unset, but the
+    recorder fails a request or job that `KeyboardInterrupt` or `SystemExit` ends.
     """
     failure = first_failure(exc)
     if failure is None:

@@ -12,6 +12,8 @@ from typing_extensions import override
 
 from zerostate.telemetry.log_export.escaped_errors import note_escaped
 from zerostate.telemetry.program.own_providers import global_provider
+from zerostate.telemetry.recorder import RecordedSpan
+from zerostate.telemetry.recorder.aborts import fails_work
 from zerostate.telemetry.span_context_manager import SpanContextManager
 from zerostate.units import NS_PER_S
 
@@ -117,6 +119,8 @@ class SeparateTrace(AbstractContextManager[trace.Span]):
     @override
     def __enter__(self) -> trace.Span:
         self._span = self._block.__enter__()
+        if isinstance(self._span, RecordedSpan):
+            self._span.begin_work()
         return self._span
 
     @override
@@ -126,8 +130,16 @@ class SeparateTrace(AbstractContextManager[trace.Span]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        span = self._span
         if isinstance(error, Exception):
-            note_escaped(error, self._span.get_span_context())
+            note_escaped(error, span.get_span_context())
+        elif (
+            error is not None
+            and isinstance(span, RecordedSpan)
+            and fails_work(error, span.kind, span.raw_attributes)
+        ):
+            # The block would record a cancellation, as at a worker's timeout, as harmless.
+            span.record_abort(error)
         self._block.__exit__(kind, error, traceback)
 
     def discard(self) -> None:

@@ -25,6 +25,10 @@ from zerostate.telemetry.program.command_line import SERVER_PACKAGES
 from zerostate.telemetry.program.exit_code import observe_exit
 from zerostate.telemetry.program.stop_signals import before_stop_handlers
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
+from zerostate.telemetry.recorder.unfinished_spans import (
+    end_unfinished,
+    work_in_progress,
+)
 from zerostate.telemetry.runtime import native
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
@@ -62,6 +66,8 @@ class RootSpan:
         self._has_left = False
         self._on_serving: Callable[[], None] | None = None
         self._has_served = self._is_stopped = False
+        self._is_waiting_for_work = False
+        """Whether any thread listens on a socket or polls a queue."""
 
     @property
     def trace_id(self) -> str:
@@ -130,6 +136,9 @@ class RootSpan:
             self.leave()
         else:
             _detect_server(self.leave)
+            _after_listen(
+                functools.partial(setattr, self, "_is_waiting_for_work", True)
+            )
             self._detect_worker()
 
     def _detect_worker(self) -> None:
@@ -159,6 +168,7 @@ class RootSpan:
             return
         if not _is_main_thread():
             # A background server, such as a mock: the script itself continues.
+            self._is_waiting_for_work = True
             if trace.get_current_span() is self._span:
                 set_context(context.Context())
         elif get_context() is self._context:
@@ -206,22 +216,43 @@ class RootSpan:
 
     def end_others(self, failure: str = "") -> None:
         """End the spans that are open when the process stops without unwinding."""
-        if isinstance(self._provider, RecorderProvider):
-            for span in reversed(self._provider.open_spans.spans()):
-                if span is not self._span:
-                    if failure:
-                        span.set_status(StatusCode.ERROR, failure)
-                    span.end()
-                    if span.is_recording():  # it was held for a streamed response
-                        span.end()
+        if failure:
+            script_id = None if self._is_service else self.span_id or None
+            end_unfinished(self._other_spans(), failure, script_id)
+            return
+        self._abort_work()
+        for span in reversed(self._other_spans()):
+            span.end_early()
+
+    def _other_spans(self) -> list[RecordedSpan]:
+        if not isinstance(self._provider, RecorderProvider):
+            return []
+        spans = self._provider.open_spans.spans()
+        return [span for span in spans if span is not self._span]
+
+    def _abort_work(self) -> None:
+        """Fail the requests and jobs of other threads and tasks, which will never finish."""
+        # The exiting thread has done its work, even if a library has left the span open.
+        own_trace_id = trace.get_current_span().get_span_context().trace_id
+        others = [span for span in self._other_spans() if span.trace_id != own_trace_id]
+        end_unfinished(work_in_progress(others), "the process exited")
+
+    @property
+    def _is_service(self) -> bool:
+        """Whether the program waits for work until it is stopped."""
+        return self._has_left or self._has_served or self._is_waiting_for_work
 
     def exit(self, *, code: int | None = None, failure: str = "") -> None:
         """End the span with the given outcome, or else with that of the main module."""
+        self._abort_work()
         span = self._span
         if not self.identity():
             return
         error = uncaught_exception() if code is None else None
-        if failure:
+        is_stopped = self._is_stopped or bool(failure)
+        if self._is_service and is_stopped and not isinstance(error, Exception):
+            span.set_attribute(LONG_RUNNING, True)
+        elif failure:
             span.set_status(StatusCode.ERROR, failure)
         elif error is not None and isinstance(span, RecordedSpan):
             span.record_failure(error, records=True, sets_status=True, escaped=True)
@@ -314,6 +345,20 @@ def _detect_server(on_serving: Callable[[], None]) -> None:
     socket.socket.bind = detecting_bind  # type: ignore[method-assign,assignment]  # no audit event covers both
     after_accept(detect_tcp)
     when_imported("gevent.baseserver", detect_gevent_server)
+
+
+def _after_listen(callback: Callable[[], None]) -> None:
+    listen = socket.socket.listen
+
+    @functools.wraps(listen)
+    def listen_and_call(self: socket.socket, /, *args: int) -> None:
+        with HIDDEN_FRAME:
+            listen(self, *args)
+        # Pools of processes listen on Unix sockets.
+        if self.family in {socket.AF_INET, socket.AF_INET6}:
+            callback()
+
+    socket.socket.listen = listen_and_call  # type: ignore[method-assign,assignment]  # there is no audit event
 
 
 def _is_called_by_server(frame: FrameType | None) -> bool:

@@ -28,6 +28,9 @@ ENDING: Final = 32
 DISCARDED: Final = 64
 """The span was deliberately discarded, so it does not count as dropped."""
 
+WORK: Final = 128
+"""The span is a request or a job, which fails if it is aborted."""
+
 DEFAULT_OPTIONS: Final = RECORDS_EXCEPTIONS | SETS_STATUS
 
 TRACE_FLAGS: Final = tuple(TraceFlags(bits) for bits in range(FLAGS_MASK + 1))

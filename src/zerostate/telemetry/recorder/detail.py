@@ -43,6 +43,7 @@ class SpanDetail:
         "handled",
         "is_held",
         "links",
+        "outer_exception_id",
         "unfinished",
     )
 
@@ -58,6 +59,8 @@ class SpanDetail:
         """The latest exception that the program has handled; dropped at the span's end."""
         self.is_held = False
         """Whether the next call of ``end`` leaves the span open."""
+        self.outer_exception_id = 0
+        """The `id` of the exception that was already being handled at the span's start."""
         self.unfinished: dict[Unfinished, int] | None = None
 
 

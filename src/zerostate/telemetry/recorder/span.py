@@ -15,6 +15,7 @@ from opentelemetry.util.types import AnyValue, Attributes
 from typing_extensions import override
 
 from zerostate.telemetry.export.snapshot import DropReason
+from zerostate.telemetry.recorder.aborts import fails_work, is_unwinding
 from zerostate.telemetry.recorder.attributes import (
     PlainAttributes,
     clean_mapping,
@@ -27,6 +28,7 @@ from zerostate.telemetry.recorder.bits import (
     RECORDS_EXCEPTIONS,
     SAMPLED,
     SETS_STATUS,
+    WORK,
 )
 from zerostate.telemetry.recorder.coerce import as_text, as_time_ns
 from zerostate.telemetry.recorder.detail import (
@@ -241,6 +243,41 @@ class RecordedSpan(RewritableView, Span):
         if summary is not None and self.end_time is None:
             self._ensure_detail().handled = summary
 
+    def begin_work(self) -> None:
+        """Make this new span a request or job."""
+        self.bits |= WORK
+        if (outer := sys.exception()) is not None:
+            self._ensure_detail().outer_exception_id = id(outer)
+
+    def record_abort(self, error: BaseException) -> None:
+        """Fail the span with `error`, which is no `Exception`, unless it has an outcome."""
+        detail = self._ensure_detail()
+        if self.end_time is not None or detail.code is StatusCode.OK:
+            return
+        is_recorded = any(event.name == EXCEPTION_EVENT for event in detail.events)
+        is_unset = detail.code is StatusCode.UNSET
+        if is_unset:
+            self.set_attribute("error.type", type(error).__qualname__)
+        self.record_failure(
+            error, records=not is_recorded, sets_status=is_unset, escaped=True
+        )
+
+    def _check_for_abort(self, error: BaseException) -> None:
+        is_outer = self.detail and self.detail.outer_exception_id == id(error)
+        if (
+            not is_outer
+            and fails_work(error, self.kind, self.raw_attributes)
+            and is_unwinding(error)
+        ):
+            self.record_abort(error)
+
+    def end_early(self) -> None:
+        """End the span for its owner, whose own call of `end` then has no effect."""
+        if self.end_time is None:
+            self._ensure_detail().is_held = False
+            self.end()
+            self.hold()
+
     def hold(self) -> None:
         """Keep the span open until both its owner and the caller have called `end`."""
         self._ensure_detail().is_held = True
@@ -272,6 +309,9 @@ class RecordedSpan(RewritableView, Span):
                 return
             if detail.unfinished or detail.handled is not None:
                 self._before_end(detail)
+        # Instrumentations end a span in a `finally` clause, and record only errors.
+        if self.bits & WORK and (error := sys.exception()) is not None:
+            self._check_for_abort(error)
         ended = time_ns() if end_time is None else as_time_ns(end_time)
         if self.end_time is not None:
             self._warn_if_ended("end")
@@ -301,7 +341,7 @@ class RecordedSpan(RewritableView, Span):
     ) -> None:
         """Record any failure and end the span.
 
-        Unlike in the SDK, cancellation, `SystemExit` and `GeneratorExit` are not failures.
+        Unlike in the SDK, cancellation and `SystemExit` fail only a request or a job.
         """
         if isinstance(exc_val, Exception):
             bits = self.bits

@@ -40,6 +40,8 @@ if TYPE_CHECKING:
 
 _ROOT_BITS: Final = SAMPLED | RANDOM | DEFAULT_OPTIONS
 _INTERNAL: Final = SpanKind.INTERNAL
+_SERVER: Final = SpanKind.SERVER
+_CONSUMER: Final = SpanKind.CONSUMER
 
 
 @final
@@ -183,6 +185,8 @@ class RecorderTracer(Tracer):
             span.set_attributes(added)
         if links is not None:
             span.begin_with_links(links)
+        if kind is _SERVER or kind is _CONSUMER:
+            span.begin_work()
         if not record_exception:
             span.bits &= ~RECORDS_EXCEPTIONS
         if not set_status_on_exception:

@@ -9,6 +9,7 @@ from opentelemetry.trace import Span
 from typing_extensions import override
 
 from zerostate.telemetry.log_export.escaped_errors import note_escaped
+from zerostate.telemetry.recorder.aborts import is_cancellation
 from zerostate.telemetry.runtime.hidden_frame import hide_frame
 from zerostate.telemetry.runtime.runtime_context import set_context
 from zerostate.telemetry.serving.generic_spans import FIRST_SERVER_ERROR
@@ -155,6 +156,8 @@ class _Request(Request):
                 self.stream.excuse()
             self.finish()
             return
+        if self._has_client_left and is_cancellation(error):
+            self.tolerate_abort()
         self.finish(error)
         if self.span is not None and isinstance(error, Exception):
             note_escaped(error, self.span.get_span_context())

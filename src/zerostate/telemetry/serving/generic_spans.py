@@ -18,7 +18,7 @@ from opentelemetry.trace import Span, SpanKind, StatusCode
 
 from zerostate.telemetry.provider import delegate_of
 from zerostate.telemetry.recorder import RecordedSpan
-from zerostate.telemetry.recorder.bits import DISCARDED, SAMPLED
+from zerostate.telemetry.recorder.bits import DISCARDED, SAMPLED, WORK
 from zerostate.telemetry.recorder.stacktrace import message_of
 from zerostate.telemetry.recorder.warn_once import OnceLogger
 from zerostate.telemetry.serving import conventions, generic_metrics
@@ -85,7 +85,7 @@ class GenericSpan:
             "http.route": response.route,
         }
         try:
-            if isinstance(failure, Exception):
+            if failure is not None:
                 outcome["error.type"] = type(failure).__qualname__
                 span.record_exception(failure, escaped=True)
                 description = f"{type(failure).__name__}: {message_of(failure)}"
@@ -114,7 +114,7 @@ class GenericSpan:
         """Keep the span from being exported. That of another provider just never ends."""
         self.set_active(is_active=False)
         if isinstance(span := self.span, RecordedSpan):
-            span.bits = span.bits & ~SAMPLED | DISCARDED
+            span.bits = span.bits & ~(SAMPLED | WORK) | DISCARDED
             span.built_context = None
             span.end()
 

@@ -15,6 +15,8 @@ from opentelemetry.trace import Span
 from typing_extensions import override
 
 from zerostate.telemetry.recorder import RecordedSpan
+from zerostate.telemetry.recorder.aborts import is_abort
+from zerostate.telemetry.recorder.bits import WORK
 from zerostate.telemetry.recorder.exception_summary import ExceptionSummary, summarise
 from zerostate.telemetry.runtime.runtime_context import (
     SPAN_KEY,
@@ -106,6 +108,7 @@ class Request:
     route = ""
     status = 0
     _is_finished = False
+    _is_awaited = True
     _handled: ExceptionSummary | None = None
     """An exception that precedes the span."""
     _generic: generic_spans.GenericSpan | None = None
@@ -141,6 +144,8 @@ class Request:
         # a second, constant series from its first request.
         if self.layer.is_covered is False:
             started.set_active(is_active=True)
+        if self.is_session:
+            self.tolerate_abort()
 
     def hand_over(self) -> bool:
         """Leave the request to a framework, unless that runs inside another span."""
@@ -166,6 +171,14 @@ class Request:
         self.span = span
         if self._withdrawn is not None:
             generic_spans.pass_on_identity(self._withdrawn, span)
+        if self.is_session:
+            self.tolerate_abort()
+
+    def tolerate_abort(self) -> None:
+        """Keep a stop from failing the span, because no client is waiting for a response."""
+        self._is_awaited = False
+        if isinstance(self.span, RecordedSpan):
+            self.span.bits &= ~WORK
 
     def expect_stream(self) -> None:
         """Keep the framework's span open until `finish`."""
@@ -220,6 +233,13 @@ class Request:
             omission: How the response is incomplete, although nothing was raised.
         """
         self._is_finished = True
+        if error is not None and not isinstance(error, Exception):
+            if not (is_abort(error) and self._is_awaited):
+                error = None
+            elif not self.is_pending and isinstance(self.span, RecordedSpan):
+                self.span.record_abort(error)
+                # Django's instrumentation would leave it open.
+                self.span.end_early()
         if not self.is_pending:
             if self.stream is not None:
                 self.stream.end(self.status, error, omission)

@@ -12,6 +12,7 @@ from zerostate.telemetry.serving.asgi import AsgiLayer
 from zerostate.telemetry.serving.frameworks import observe_frameworks
 from zerostate.telemetry.serving.request import Layer
 from zerostate.telemetry.serving.untraced import WATCH
+from zerostate.telemetry.serving.worker_timeouts import observe_worker_timeouts
 from zerostate.telemetry.serving.wsgi import WsgiLayer
 
 _SERVERS: Final = (
@@ -41,6 +42,7 @@ def trace_web_servers(note: Callable[[str], None], disabled: Collection[str]) ->
     if "*" in disabled:
         return
     observe_frameworks()
+    observe_worker_timeouts()
     if _LAYERS.keys().isdisjoint(disabled):
         WATCH.start(note)
     for module_name, method, attribute, interface in _SERVERS:

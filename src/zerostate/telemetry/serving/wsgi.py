@@ -11,6 +11,7 @@ from typing import Any, Final, final
 from opentelemetry.context import Context
 from typing_extensions import override
 
+from zerostate.telemetry.recorder.aborts import is_abort
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, hide_frame
 from zerostate.telemetry.runtime.runtime_context import (
     SPAN_KEY,
@@ -82,7 +83,8 @@ class _Ending:
             # A server closes the body in a `finally` clause.
             error = sys.exception()
             is_new = error is not request.outer_exception
-            request.leave(error if is_new and isinstance(error, _REJECTIONS) else None)
+            is_failure = isinstance(error, _REJECTIONS) or is_abort(error)
+            request.leave(error if is_new and is_failure else None)
 
     def __del__(self) -> None:
         # Granian does not close a body whose headers it rejects.

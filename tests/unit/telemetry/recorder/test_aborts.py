@@ -1,0 +1,58 @@
+"""Exceptions that are not errors, which fail only a request or job in progress."""
+
+import asyncio
+
+import pytest
+from opentelemetry import trace
+from opentelemetry.trace import SpanKind, StatusCode
+
+HTTP = {"http.request.method": "GET"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "attributes", "error", "is_failed"),
+    [
+        (SpanKind.SERVER, HTTP, SystemExit, True),
+        (SpanKind.SERVER, HTTP, asyncio.CancelledError, True),
+        (SpanKind.CONSUMER, {}, KeyboardInterrupt, True),
+        (SpanKind.CONSUMER, {}, asyncio.CancelledError, True),
+        (SpanKind.SERVER, HTTP, GeneratorExit, False),
+        (SpanKind.SERVER, {"url.scheme": "ws"}, SystemExit, False),
+        (SpanKind.SERVER, {"rpc.system": "grpc"}, asyncio.CancelledError, False),
+        (SpanKind.CONSUMER, {"messaging.operation": "receive"}, SystemExit, False),
+        (SpanKind.CLIENT, {}, KeyboardInterrupt, False),
+    ],
+)
+def test_abort_fails_only_work_in_progress(
+    recording, kind, attributes, error, is_failed
+):
+    span = recording.tracer.start_span("work", kind=kind, attributes=attributes)
+    with pytest.raises(error), trace.use_span(span, end_on_exit=True):
+        raise error
+
+    assert (recording.only.status.status_code is StatusCode.ERROR) == is_failed
+    assert len(recording.only.events) == is_failed
+
+
+def test_job_that_starts_while_a_stop_is_handled_has_not_failed(recording):
+    try:
+        raise KeyboardInterrupt
+    except KeyboardInterrupt:
+        recording.tracer.start_span("drain", kind=SpanKind.CONSUMER).end()
+
+    assert recording.only.status.is_unset
+
+
+def test_job_that_an_event_loop_finishes_after_a_stop_has_not_failed(recording):
+    span = recording.tracer.start_span("drain", kind=SpanKind.CONSUMER)
+
+    async def finish():
+        span.end()
+
+    try:
+        raise KeyboardInterrupt
+    except KeyboardInterrupt:
+        with pytest.raises(StopIteration):
+            finish().send(None)
+
+    assert recording.only.status.is_unset
