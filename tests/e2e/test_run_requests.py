@@ -300,3 +300,66 @@ del served.debug
 assert not vars(app)
 """
     trees(tmp_path, source)
+
+
+QUERY = """
+import sqlite3
+def query(): sqlite3.connect(":memory:").execute("SELECT 1")
+"""
+WITH_QUERIES = {
+    "wsgi": f"""
+def app(environ, start_response):
+    start_response("200 OK", [])
+    yield query() or b"ok"
+{WSGI}
+get("/health"), get("/orders"), get("/health")
+""",
+    "flask": f"""
+import flask
+app = flask.Flask("shop")
+app.add_url_rule("/health", "health", lambda: query() or (query() or "ok" for _ in "a"))
+app.add_url_rule("/orders", "orders", lambda: query() or "ok")
+{WSGI}
+get("/health"), get("/orders"), get("/health")
+""",
+    "starlette": f"""
+from starlette.applications import Starlette
+from starlette.responses import Response
+app = Starlette()
+for path in "/health", "/orders":
+    app.add_route(path, lambda _: query() or Response())
+{ASGI}
+for path in "/health", "/orders", "/health":
+    asyncio.run(get(path))
+""",
+    "aiohttp": """
+import asyncio
+from aiohttp import test_utils, web
+async def view(request): return query() or web.Response()
+async def main():
+    app = web.Application()
+    app.add_routes([web.get("/health", view), web.get("/orders", view)])
+    async with test_utils.TestClient(test_utils.TestServer(app)) as client:
+        for path in "/health", "/orders", "/health":
+            await client.get(path)
+asyncio.run(main())
+""",
+}
+
+
+@pytest.mark.parametrize(
+    ("framework", "prefix"),
+    [("wsgi", ""), ("flask", "FLASK_"), ("starlette", "STARLETTE_"), ("aiohttp", "")],
+)
+def test_excluded_request_takes_its_queries_with_it(framework, prefix, tmp_path):
+    variables = {
+        f"OTEL_PYTHON_{prefix}EXCLUDED_URLS": "health",
+        "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": "aiohttp-client",
+        "OTEL_TRACES_SAMPLER": "always_on",
+    }
+    source = f"{QUERY}{WITH_QUERIES[framework]}query()"
+    text = trees(tmp_path, source, **variables)
+
+    assert requests_in(text) == ["GET /orders"]
+    assert len(re.findall("─ SELECT", text)) == 1
+    assert len(re.findall("^SELECT", text, re.MULTILINE)) == 1, "only the script's own"

@@ -19,6 +19,7 @@ from zerostate.telemetry.recorder.bits import (
 )
 from zerostate.telemetry.recorder.coerce import as_text, as_time_ns
 from zerostate.telemetry.recorder.current import CurrentSpan
+from zerostate.telemetry.recorder.excluded import ExcludedSpan
 from zerostate.telemetry.recorder.ids import SPAN_ID_BITS, TRACE_ID_BITS, random_bits
 from zerostate.telemetry.recorder.initial_links import InitialLinks, read_links
 from zerostate.telemetry.recorder.origin import Origin
@@ -101,7 +102,7 @@ class RecorderTracer(Tracer):
         return opened
 
     @override
-    def start_span(  # noqa: C901, PLR0912, PLR0915  # inlined: each extra call adds 10% to the cost of a span
+    def start_span(  # noqa: C901, PLR0911, PLR0912, PLR0915  # inlined: each extra call adds 10% to the cost of a span
         self,
         name: str,
         context: Context | None = None,
@@ -165,6 +166,8 @@ class RecorderTracer(Tracer):
             span.bits = _ROOT_BITS
             span.trace_state = rule.trace_state
             span.given_parent = None
+        elif type(parent) is ExcludedSpan:
+            return parent
         else:
             verdict = self.verdicts.decide(parent, name, kind, attributes, links or ())
             if not verdict.is_recorded:

@@ -3,16 +3,24 @@
 # ruff: noqa: ANN401, SLF001  # the instrumentations are optional, and have no public hooks
 
 import functools
+import sys
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 from urllib.parse import unquote
 
+from opentelemetry.context import Context
 from opentelemetry.trace import Span
 
 from zerostate.telemetry import provider
+from zerostate.telemetry.recorder.excluded import ExcludedSpan
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, hide_frame
 from zerostate.telemetry.runtime.import_hooks import when_imported
 from zerostate.telemetry.runtime.private_patches import patch_when_imported
+from zerostate.telemetry.runtime.runtime_context import (
+    SPAN_KEY,
+    get_context,
+    set_context,
+)
 from zerostate.telemetry.serving.messages import ASGI, routed_path
 from zerostate.telemetry.serving.request import (
     CURRENT,
@@ -22,6 +30,14 @@ from zerostate.telemetry.serving.request import (
 )
 from zerostate.telemetry.serving.routes import Mounted, refine
 from zerostate.telemetry.serving.untraced import WATCH
+
+_CLIENTS: Final = frozenset(
+    {"aiohttp_client", "httpx", "requests", "urllib", "urllib3"}
+)
+"""Instrumentations whose excluded URLs are those of calls."""
+
+_OWN_SERVERS: Final = frozenset({"aiohttp_server", "tornado"})
+"""Those whose server has no layer. It runs each request in a task, whose context then ends."""
 
 
 def observe_frameworks() -> None:
@@ -90,15 +106,13 @@ def _note_mounted(request: Request, span: Span, carrier: object) -> None:
 
 
 def _observe_exclusions(module: Any) -> None:
-    """Give no generic span to a request that an instrumentation is told to ignore."""
+    """Omit a request that an instrumentation is told to ignore, with all its work."""
     initialise = module.ExcludeList.__init__
 
     def check_and_report(exclusions: Any, url: str) -> Any:
         result = type(exclusions).url_disabled(exclusions, url)
-        request = current_request() if result else None
-        # The instrumentations of clients have such lists too.
-        if request and unquote(url.partition("?")[0]).endswith(request.path):
-            request.hand_over()
+        if result:
+            _exclude(url, str(sys._getframe(1).f_globals.get("__name__")))
         return result
 
     @functools.wraps(initialise)
@@ -109,6 +123,19 @@ def _observe_exclusions(module: Any) -> None:
             self.url_disabled = functools.partial(check_and_report, self)
 
     module.ExcludeList.__init__ = initialise_and_observe
+
+
+def _exclude(url: str, caller: str) -> None:
+    """Exclude the current request, if the module `caller` instruments a server."""
+    name = caller.removeprefix("opentelemetry.instrumentation.").partition(".")[0]
+    if name in _CLIENTS:
+        return
+    if request := current_request():
+        # Another path means that the application is sending a request to itself.
+        if unquote(url.partition("?")[0]).endswith(request.path):
+            request.exclude()
+    elif name in _OWN_SERVERS and SPAN_KEY not in get_context():
+        set_context(Context({**get_context(), SPAN_KEY: ExcludedSpan()}))
 
 
 def _observe_werkzeug_router(module: Any) -> None:

@@ -126,16 +126,20 @@ class GenericSpan:
         return {side: int(text) for side, text in lengths.items() if text.isdecimal()}
 
 
+def is_excluded(interface: Interface, carrier: Carrier, path: str) -> bool:
+    try:
+        excluded = _patterns("OTEL_PYTHON_EXCLUDED_URLS")
+        return bool(excluded and excluded.search(interface.origin(carrier) + path))
+    except Exception as error:  # noqa: BLE001  # the request must still be served; logged
+        ONCE.failed(error, "exclude", "OTEL_PYTHON_EXCLUDED_URLS is not applied")
+        return False
+
+
 def start(
     interface: Interface, carrier: Carrier, path: str, start_ns: int
 ) -> GenericSpan | None:
-    """Return a new server span, or None for an excluded URL."""
+    """Return a new server span, or None if the request cannot be described."""
     try:
-        if excluded := _patterns("OTEL_PYTHON_EXCLUDED_URLS"):
-            scheme = interface.attributes(carrier)["url.scheme"]
-            host = interface.headers(carrier).get("host", "")
-            if excluded.search(f"{scheme}://{host}{path}"):
-                return None
         return GenericSpan(interface, carrier, path, start_ns)
     except Exception as error:  # noqa: BLE001  # the request must still be served; logged
         ONCE.failed(error, "start", "a request is not traced")

@@ -17,6 +17,8 @@ _SIGNATURE: Final = re.compile(
 
 class Interface(NamedTuple):
     method: Callable[[Carrier], str]
+    origin: Callable[[Carrier], str]
+    """The scheme and the ``Host`` header, as the start of a URL."""
     headers: Callable[[Carrier], dict[str, str]]
     attributes: Callable[[Carrier], dict[str, Any]]
     """By their stable names."""
@@ -62,6 +64,15 @@ def _authority(host: object, port: object) -> str:
 def _url(scheme: str, host: str, path: str, query: str) -> str:
     query = query and _SIGNATURE.sub(r"\1REDACTED", f"?{query}")
     return f"{scheme}://{host.rpartition('@')[2]}{path}{query}"
+
+
+def _asgi_origin(scope: Carrier) -> str:
+    hosts = (value for name, value in scope.get("headers", ()) if name == b"host")
+    return f"{scope.get('scheme')}://{_text(next(hosts, ''))}"
+
+
+def _wsgi_origin(environ: Carrier) -> str:
+    return f"{environ.get('wsgi.url_scheme')}://{environ.get('HTTP_HOST', '')}"
 
 
 def _asgi_attributes(scope: Carrier) -> dict[str, Any]:
@@ -129,12 +140,14 @@ def _wsgi_headers(environ: Carrier) -> dict[str, str]:
 
 ASGI: Final = Interface(
     method=lambda scope: scope.get("method", "GET"),  # a WebSocket's scope has none
+    origin=_asgi_origin,
     headers=lambda scope: header_values(scope.get("headers", ())),
     attributes=_asgi_attributes,
     old_attributes=_old_asgi_attributes,
 )
 WSGI: Final = Interface(
     method=lambda environ: environ.get("REQUEST_METHOD", ""),
+    origin=_wsgi_origin,
     headers=_wsgi_headers,
     attributes=_wsgi_attributes,
     old_attributes=_old_wsgi_attributes,

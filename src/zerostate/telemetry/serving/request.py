@@ -18,6 +18,7 @@ from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.recorder.aborts import is_abort
 from zerostate.telemetry.recorder.bits import WORK
 from zerostate.telemetry.recorder.exception_summary import ExceptionSummary, summarise
+from zerostate.telemetry.recorder.excluded import ExcludedSpan
 from zerostate.telemetry.runtime.runtime_context import (
     SPAN_KEY,
     get_context,
@@ -127,8 +128,23 @@ class Request:
         CURRENT.set(self)
         # A server may call the application in the context of an earlier request.
         set_context(EMPTY_CONTEXT)
-        if is_session or not layer.is_covered:
+        if generic_spans.is_excluded(self.interface, carrier, path):
+            self._start_excluded_span()
+        elif is_session or not layer.is_covered:
             self._start_generic_span()
+
+    def _start_excluded_span(self) -> None:
+        self.span = ExcludedSpan()
+        set_context(Context({**get_context(), SPAN_KEY: self.span, _REQUEST_KEY: self}))
+
+    def exclude(self) -> None:
+        """Omit the request and its work, unless it runs inside another span."""
+        # FastAPI has taken the request over before its instrumentation sees it.
+        self.hand_over()
+        if self.span is None and SPAN_KEY not in get_context():
+            self._start_excluded_span()
+            # The layer then keeps the span current for the body, and removes it afterwards.
+            self.expect_stream()
 
     def _start_generic_span(self) -> None:
         started = generic_spans.start(
@@ -152,13 +168,15 @@ class Request:
         if not self.is_pending or get_context().get(SPAN_KEY) is not self.span:
             return False
         self.is_pending = False
+        if self.span is None:
+            return True
+        span, self.span, self.matched_route = self.span, None, ""
+        values = get_context().copy()
+        del values[SPAN_KEY]
+        set_context(Context(values))
         if self._generic is not None:
             self._generic.withdraw()
-            self._withdrawn, self.span = self.span, None
-            values = get_context().copy()
-            del values[SPAN_KEY]
-            set_context(Context(values))
-            self.matched_route = ""
+            self._withdrawn = span
             if self.layer.is_covered is None and not self.is_session:
                 # The untraced application around a mount has routes of its own, and a
                 # thread pool finds the request only in the context of a generic span.
