@@ -321,6 +321,61 @@ main()
     )
 
 
+def test_function_that_follows_a_slow_start_is_named_too(tmp_path):
+    source = """
+import queue
+from zerostate.telemetry.profiling import repeated_calls
+from zerostate.telemetry.program import untraced_work
+sampled, add = queue.SimpleQueue(), repeated_calls.RepeatedCalls.add
+def _add_and_notify(*arguments):
+    add(*arguments)
+    sampled.put(None)
+repeated_calls.RepeatedCalls.add = _add_and_notify
+untraced_work.LONG_RUN_S = untraced_work.INTERVAL_S
+def _load():
+    sampled.get(timeout=30), sampled.get(timeout=30)
+def _predict():
+    sampled.get(timeout=30), sampled.get(timeout=30)
+for step in _load, _load, _predict, _predict:
+    step()
+sampled.get(timeout=30)
+"""
+    done = run(tmp_path, {"job.py": source}, "--tree", "--no-root-span", "job.py")
+
+    assert done.returncode == 0, done.stderr
+    assert re.findall(", add (.*)", done.stderr) == [
+        "--job job:_load",
+        "--job job:_predict",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("directory", "polls", "is_reported"),
+    [
+        ("site-packages", True, True),
+        ("site-packages", False, False),
+        ("src", True, False),
+    ],
+    ids=["worker", "no-calls", "own-handler"],
+)
+def test_short_run_of_an_unknown_worker_is_reported(
+    directory, polls, is_reported, tmp_path
+):
+    library = f"""
+import signal, sqlite3
+def work():
+    signal.signal(signal.SIGTERM, print)
+    {polls} and sqlite3.connect(":memory:").execute("SELECT 'job'")
+"""
+    source = (
+        f"import sys; sys.path.append('./{directory}'); import hopper; hopper.work()"
+    )
+    done = run(tmp_path, {"job.py": source, f"{directory}/hopper.py": library})
+
+    assert done.returncode == 0, done.stderr
+    assert ("zerostate: hopper handles SIGTERM" in done.stderr) == is_reported
+
+
 def test_exception_that_a_worker_logs_after_its_job_belongs_to_that_job(tmp_path):
     source = """
 import asyncio, gc, logging, weakref

@@ -68,6 +68,8 @@ class RootSpan:
         self._has_served = self._is_stopped = False
         self._is_waiting_for_work = False
         """Whether any thread listens on a socket or polls a queue."""
+        self.stoppable_library = ""
+        """The installed package that handles SIGTERM, and thus expects to run until then."""
 
     @property
     def trace_id(self) -> str:
@@ -160,7 +162,10 @@ class RootSpan:
                 setattr, self, "_has_served", True
             )
         if _is_main_thread():
-            before_stop_handlers(functools.partial(setattr, self, "_is_stopped", True))
+            before_stop_handlers(
+                functools.partial(setattr, self, "_is_stopped", True),
+                functools.partial(setattr, self, "stoppable_library"),
+            )
 
     def leave(self) -> None:
         """Let requests and jobs start their own traces, because the caller serves them."""

@@ -2,6 +2,7 @@
 
 import mmap
 import os
+import zlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from random import Random
@@ -11,7 +12,7 @@ from typing import Final, final
 from opentelemetry.trace import SpanKind
 
 from zerostate.telemetry.profiling.activities import untraced_stacks
-from zerostate.telemetry.profiling.repeated_calls import Function, RepeatedCalls
+from zerostate.telemetry.profiling.repeated_calls import RepeatedCalls
 from zerostate.telemetry.program.handler_search import similar_handlers
 from zerostate.telemetry.program.root_span import RootSpan
 from zerostate.telemetry.recorder.open_spans import OpenSpans
@@ -42,13 +43,17 @@ MAX_SUGGESTIONS: Final = 6
 
 _STOP_TIMEOUT_S: Final = 1.0
 
+_NAME_SLOTS: Final = 1 << 16
+"""Flags for the hashes of reported names; so many that two rarely share one."""
+
 
 @final
 class UntracedWork:
-    """A thread that looks for such work, and reports it once.
+    """A thread that looks for such work, and names each of its functions once.
 
     A script is reported because its root span is still the parent of all that it does. Any
     other process is reported only if stack samples show repeated calls outside all spans.
+    Samples cannot distinguish a slow start-up from work, so a message never ends the search.
 
     Args:
         program: The name of a script that may be reported without samples, or nothing.
@@ -67,7 +72,9 @@ class UntracedWork:
         self._program, self._root, self._open_spans = program, root, open_spans
         self._is_sampled_out, self._note = is_sampled_out, note
         # Shared with forked workers, which would all print the same message.
-        self._is_settled = mmap.mmap(-1, 1)
+        self._is_cancelled = mmap.mmap(-1, 1)
+        self._is_reported = mmap.mmap(-1, _NAME_SLOTS)
+        self._has_spans = False
         self._pid = 0
         self._started_s = 0.0
         self._calls = RepeatedCalls()
@@ -81,15 +88,17 @@ class UntracedWork:
         def on_first_span() -> None:
             if previous is not None:
                 previous()
+            self._has_spans = True
             if not self._root.is_parent:
                 self._start_thread()
 
         self._open_spans.on_first_span = on_first_span
+        self._open_spans.expect_span()  # the root span does not count
         self._start_thread()
 
     def cancel(self) -> None:
         """Report nothing, because the program's work is traced by other means."""
-        self._is_settled[0] = 1
+        self._is_cancelled[0] = 1
 
     def finish(self, is_stopped: bool) -> None:  # noqa: FBT001  # a callback
         """Stop watching at exit; `is_stopped` is whether a signal has caused it."""
@@ -101,9 +110,12 @@ class UntracedWork:
         is_long = is_stopped and monotonic() - self._started_s >= MIN_RUN_S
         if is_long or not self._root.is_parent:
             self._conclude(needs_function=False)
+        elif self._has_spans and (library := self._root.stoppable_library):
+            # It may have emptied its queue, in jobs that were too short for any sample.
+            self._conclude(needs_function=False, library=library)
 
     def _start_thread(self) -> None:
-        if self._pid == os.getpid() or self._is_settled[0]:
+        if self._pid == os.getpid() or self._is_cancelled[0]:
             return
         self._pid, self._started_s = os.getpid(), monotonic()
         self._calls, self._stop, self._thread = RepeatedCalls(), native.Event(), None
@@ -116,7 +128,7 @@ class UntracedWork:
         changed_s = monotonic()
         # A fixed interval could follow the rhythm of the program.
         while not self._stop.wait(interval_s * jitter.uniform(0.5, 1.5)):
-            if self._is_settled[0]:
+            if self._is_cancelled[0]:
                 return
             if monotonic() > window_end_s:
                 self._calls, window_end_s = RepeatedCalls(), monotonic() + WINDOW_S
@@ -149,32 +161,51 @@ class UntracedWork:
             return self._calls.add(untraced_stacks(owners.values(), traced), INTERVAL_S)
         return False
 
-    def _conclude(self, *, needs_function: bool) -> None:
+    def _conclude(self, *, needs_function: bool, library: str = "") -> None:
         """Release the root span of a worker whose jobs are traced, and report other work."""
         if self._root.has_served:
             self._root.release()
-        functions = self._calls.functions()
-        if functions and self._is_sampled_out():
-            functions = []
-        is_one_trace = bool(self._program) and self._root.is_parent
-        if self._is_settled[0] or not (
-            functions or (is_one_trace and not needs_function)
-        ):
+        if self._is_cancelled[0]:
             return
-        self._is_settled[0] = 1
+        names = self._new_names()
+        is_one_trace = bool(self._program) and self._root.is_parent
+        is_first = not self._is_reported[_slot("")]
+        if not (names or (is_one_trace and is_first and not needs_function)):
+            return
+        for name in ("", *names):
+            self._is_reported[_slot(name)] = 1
+        subject = self._program if is_one_trace else "the program"
+        finding = (
+            f"{library} handles SIGTERM, as a worker does, but no job was traced"
+            if library
+            else f"{subject} keeps working outside any request or job"
+        )
         self._note(
-            f"{self._program if is_one_trace else 'the program'} keeps working outside any"
-            " request or job; to give each call of a function its own trace, add"
-            f" {_options(functions) or '--job MODULE:FUNCTION'}"
+            f"{finding}; to give each call of a function its own trace, add"
+            f" {_options(names) or '--job MODULE:FUNCTION'}"
         )
 
+    def _new_names(self) -> list[str]:
+        """Return the functions to suggest that no message has covered yet."""
+        functions = [
+            each
+            for each in self._calls.functions()
+            if not self._is_reported[_slot(f"{each.module}:{each.name}")]
+        ]
+        if not functions or self._is_sampled_out():
+            return []
+        names = [f"{each.module}:{each.name}" for each in functions]
+        for each in functions[:MAX_SUGGESTIONS]:
+            others = similar_handlers(each.file, each.name)
+            names += [f"{each.module}:{other}" for other in others]
+        return [n for n in dict.fromkeys(names) if not self._is_reported[_slot(n)]]
 
-def _options(functions: Sequence[Function]) -> str:
-    names = [f"{each.module}:{each.name}" for each in functions]
-    for each in functions[:MAX_SUGGESTIONS]:
-        others = similar_handlers(each.file, each.name)
-        names += [f"{each.module}:{other}" for other in others]
-    names = list(dict.fromkeys(names))
+
+def _slot(name: str) -> int:
+    return zlib.crc32(name.encode(errors="replace")) % _NAME_SLOTS
+
+
+def _options(names: Sequence[str]) -> str:
     options = " ".join(f"--job {name}" for name in names[:MAX_SUGGESTIONS])
     return (
         f"{options}, and likewise for other handlers"
