@@ -131,6 +131,12 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
         terminalreporter.write_line(f"zerostate: {note}")
 
 
+def pytest_collection_finish(session: pytest.Session) -> None:
+    # Before any fixture opens a connection that a later test uses.
+    if any("capspans" in getattr(item, "fixturenames", ()) for item in session.items):
+        _session(session.config).instrument_calls()
+
+
 @pytest.fixture
 def capspans(request: pytest.FixtureRequest) -> Iterator["CapturedSpans"]:
     """Capture the spans that end during the test, from the global tracer provider."""

@@ -4,10 +4,10 @@ import difflib
 import textwrap
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, final
+from typing import TYPE_CHECKING, Final, final
 
 from opentelemetry.sdk.trace import ReadableSpan
-from opentelemetry.trace import SpanKind, StatusCode
+from opentelemetry.trace import SpanContext, SpanKind, StatusCode
 
 from zerostate.testing.traces import render_trace, span_id
 from zerostate.trace_analysis.findings.detectors import find_problems, finding_line
@@ -26,8 +26,18 @@ from zerostate.trace_analysis.reading.tables.conventions import first_text
 from zerostate.trace_analysis.reading.timed_spans import TimedSpan
 from zerostate.trace_analysis.timing.span_tree import SpanTree
 
+if TYPE_CHECKING:
+    from zerostate.testing.call_visibility import CallVisibility
+
 MAX_REPORT_LINES: Final = 200
 """Lines of a tree or list in a failure report; the rest are counted."""
+
+_TEST_CONTEXT: Final = SpanContext(1, 1, is_remote=False)
+
+_NO_DATABASE: Final = (
+    "no instrumentation of a database is active; install and activate that of your driver."
+    " If the application traces its queries itself, assert on capspans.queries"
+)
 
 
 @final
@@ -40,12 +50,23 @@ class CapturedSpans:
 
     def __init__(self) -> None:
         self.spans: Final[list[ReadableSpan]] = []
+        self._automatic: Final[dict[int, ReadableSpan]] = {}
+        """The calls that the application would not trace, which its trees must not show."""
+        self._visibility: CallVisibility | None = None
+
+    def _all_spans(self) -> list[ReadableSpan]:
+        spans = [*self.spans, *self._automatic.values()]
+        return sorted(spans, key=lambda span: span.end_time or 0)
 
     @property
     def queries(self) -> list[ReadableSpan]:
         """Database spans. If an ORM and its driver both trace a query, it counts once."""
         spans = _innermost(
-            [s for s in self.spans if _statement(s) and not is_driver_step(s.name)]
+            [
+                s
+                for s in self._all_spans()
+                if _statement(s) and not is_driver_step(s.name)
+            ]
         )
         duplicates = duplicate_calls(map(_timed_call, spans))
         return [span for span in spans if span_id(span) not in duplicates]
@@ -53,8 +74,7 @@ class CapturedSpans:
     @property
     def http_calls(self) -> list[ReadableSpan]:
         """HTTP client spans, without those that only wrap another."""
-        clients = [span for span in self.spans if span.kind is SpanKind.CLIENT]
-        return _innermost([span for span in clients if _first(span, keys.HTTP_METHOD)])
+        return _innermost(list(filter(_is_http_call, self._all_spans())))
 
     def named(self, name: str) -> ReadableSpan:
         """Return the span called `name`; fail unless there is exactly one."""
@@ -67,6 +87,7 @@ class CapturedSpans:
     def clear(self) -> None:
         """Discard the spans captured so far, such as those of the test's setup."""
         self.spans.clear()
+        self._automatic.clear()
 
     def summary(self) -> str:
         """Return the span tree, truncated to `MAX_REPORT_LINES` lines."""
@@ -93,15 +114,34 @@ class CapturedSpans:
     def assert_queries(
         self, count: int | None = None, *, at_most: int | None = None
     ) -> None:
-        """Assert that there were exactly `count`, or `at_most`, database queries."""
+        """Assert that there were exactly `count`, or `at_most`, database queries.
+
+        Also fails if queries may be missing, for lack of an instrumentation.
+        """
         __tracebackhide__ = True
-        _assert_count("database queries", self.queries, _statement, count, at_most)
+        queries, causes = self.queries, self._hidden_queries()
+        is_blind = self._visibility and not self._visibility.sees_any_database()
+        if is_blind and not (queries or causes):
+            causes = [_NO_DATABASE]
+        _assert_visible("database queries", causes)
+        _assert_count("database queries", queries, _statement, count, at_most)
+
+    def _hidden_queries(self) -> list[str]:
+        # An application that traces queries itself has chosen which ones count.
+        if self._visibility is None or any(map(_statement, self.spans)):
+            return []
+        return self._visibility.hidden_queries()
 
     def assert_http_calls(
         self, count: int | None = None, *, at_most: int | None = None
     ) -> None:
-        """Assert that there were exactly `count`, or `at_most`, outgoing HTTP requests."""
+        """Assert that there were exactly `count`, or `at_most`, outgoing HTTP requests.
+
+        Also fails if requests may be missing, for lack of an instrumentation.
+        """
         __tracebackhide__ = True
+        if self._visibility is not None and not any(map(_is_http_call, self.spans)):
+            _assert_visible("HTTP calls", self._visibility.hidden_http_calls())
         _assert_count("HTTP calls", self.http_calls, _request, count, at_most)
 
     def assert_no_findings(self, *, ignore: Iterable[str] = ()) -> None:
@@ -112,8 +152,9 @@ class CapturedSpans:
         """
         __tracebackhide__ = True
         ignored = set(map(FindingKind, [ignore] if isinstance(ignore, str) else ignore))
+        _assert_visible("database queries", self._hidden_queries())
         traces = defaultdict(list)
-        for span in self.spans:
+        for span in _with_common_parent(self._all_spans()):
             traces[span.context and span.context.trace_id].append(_analysed(span))
         lines = [
             f"[{each.kind}] "
@@ -129,6 +170,54 @@ class CapturedSpans:
             raise AssertionError(
                 f"expected no findings, got {len(lines)}\n{_truncated(lines)}"
             )
+
+
+def _with_common_parent(spans: Sequence[ReadableSpan]) -> list[ReadableSpan]:
+    """Put the calls without a captured parent into one trace, in which a loop can show."""
+    ids = set(map(span_id, spans))
+    loose = {
+        span_id(span): span
+        for span in spans
+        if span.kind is SpanKind.CLIENT
+        and not (span.parent and span.parent.span_id in ids)
+    }
+    if not loose:
+        return list(spans)
+    root = ReadableSpan(
+        "test",
+        _TEST_CONTEXT,
+        resource=next(iter(loose.values())).resource,
+        start_time=min(span.start_time or 0 for span in loose.values()),
+        end_time=max(span.end_time or 0 for span in loose.values()),
+    )
+    adopted = [
+        ReadableSpan(
+            span.name,
+            SpanContext(_TEST_CONTEXT.trace_id, span_id(span), is_remote=False),
+            _TEST_CONTEXT,
+            span.resource,
+            span.attributes,
+            span.events,
+            kind=span.kind,
+            status=span.status,
+            start_time=span.start_time,
+            end_time=span.end_time,
+            instrumentation_scope=span.instrumentation_scope,
+        )
+        for span in loose.values()
+    ]
+    return [root, *adopted, *(span for span in spans if span_id(span) not in loose)]
+
+
+def _assert_visible(noun: str, causes: Sequence[str]) -> None:
+    __tracebackhide__ = True
+    if causes:
+        listing = "\n".join(f"- {cause}" for cause in causes)
+        raise AssertionError(f"{noun}: cannot be counted\n{listing}")
+
+
+def _is_http_call(span: ReadableSpan) -> bool:
+    return span.kind is SpanKind.CLIENT and bool(_first(span, keys.HTTP_METHOD))
 
 
 def _analysed(span: ReadableSpan) -> AnalysedSpan:

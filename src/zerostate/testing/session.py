@@ -41,6 +41,7 @@ from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.runtime import real_time
 from zerostate.telemetry.settings.effective import UNKNOWN_SERVICE, resolve
 from zerostate.telemetry.tracer import DEFAULT_TIMEOUT_S
+from zerostate.testing.automatic_calls import AutomaticCalls
 
 if TYPE_CHECKING:
     from zerostate.testing.captured_spans import CapturedSpans
@@ -62,6 +63,7 @@ class TracingSession(SpanProcessor):
         self._fallback: TelemetryHandle | None = None
         """Records for the current capture if the application has no provider."""
         self._captured: CapturedSpans | None = None
+        self._calls = AutomaticCalls()
         self._test_span: Span = INVALID_SPAN
         self._test_thread = 0
         self._status = ""
@@ -98,19 +100,28 @@ class TracingSession(SpanProcessor):
         if exporter and getattr(provider, "current", None) is exporter.provider:
             real_time.protect()
             activate_instrumentations(note, tracer_provider=provider)
+            self._calls.is_activated = True
             allow_own_providers(exporter, note, is_exported=exports)
 
+    def instrument_calls(self) -> None:
+        """Trace queries and HTTP calls for captures, unless all libraries are traced."""
+        if not os.environ.get(_RUN_VARIABLE):
+            self._calls.activate()
+
     def close(self) -> None:
+        self._calls.close()
         process_provider.install_listeners.remove(self._observe)
         if self._exporter is not None:
             self._exporter.shutdown(self._exit_timeout_s)
 
     @contextmanager
     def capture(self) -> Iterator["CapturedSpans"]:
-        self._captured = testing.CapturedSpans()
+        self.instrument_calls()
+        self._captured = captured = testing.CapturedSpans()
         try:
             self._observe()
-            yield self._captured
+            with self._calls.capture(captured):
+                yield captured
         finally:
             self._captured = None
             self._stop_fallback()
@@ -210,14 +221,15 @@ class TracingSession(SpanProcessor):
     def on_end(self, span: ReadableSpan) -> None:
         if (captured := self._captured) is None:
             return
-        if (scope := span.instrumentation_scope) and is_automatic(scope.name):
-            return  # the test would not see it without the tracer
         test_id = self._test_span.get_span_context().span_id
         if span.parent is not None and span.parent.span_id == test_id:
             # Assertions must see the same tree with and without export.
             span = copy(span)
             span._parent = None  # noqa: SLF001  # the SDK has no setter
-        captured.spans.append(span)
+        if (scope := span.instrumentation_scope) and is_automatic(scope.name):
+            self._calls.on_end(span)
+        else:
+            captured.spans.append(span)
 
     @override
     def force_flush(self, timeout_millis: int = 30_000) -> bool:

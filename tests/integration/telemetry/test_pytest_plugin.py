@@ -68,10 +68,108 @@ def _run(directory, *options):
     return result.stdout
 
 
+def _pytest(directory, source, *options, **variables):
+    (directory / "test_shop.py").write_text(source)
+    return subprocess.run(
+        [sys.executable, "-m", "pytest", "-p", "zerostate.pytest_plugin", *options],
+        cwd=directory,
+        env={**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables},
+        capture_output=True,
+        text=True,
+        timeout=100,
+        check=False,
+    ).stdout
+
+
+CALLS = """
+import pytest, requests
+from sqlite3 import connect
+from opentelemetry import trace
+
+@pytest.fixture(scope="session")
+def database():
+    yield (connection := connect(":memory:"))
+    connection.close()
+
+def test_earlier(database):
+    database.execute("CREATE TABLE items (id)")
+
+def test_queries(capspans, database):
+    with trace.get_tracer("shop").start_as_current_span("load"):
+        database.execute("SELECT 1").fetchall()
+    capspans.assert_queries(1)
+    capspans.assert_trace("load")
+    capspans.clear()
+    capspans.assert_queries(0)
+
+def test_loop(capspans, database):
+    for item in range(20):
+        database.execute(f"SELECT * FROM items WHERE id = {item}").fetchall()
+    with pytest.raises(AssertionError, match="n_plus_one_query"):
+        capspans.assert_no_findings()
+
+class Adapter(requests.adapters.BaseAdapter):
+    def send(self, request, **_):
+        raise requests.ConnectionError
+
+def test_http_calls(capspans):
+    session = requests.Session()
+    session.mount("mock://", Adapter())
+    with pytest.raises(requests.ConnectionError):
+        session.get("mock://bank/pay")
+    capspans.assert_http_calls(1)
+"""
+OWN_PROVIDER = """
+from opentelemetry.sdk.trace import TracerProvider, export
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+trace.set_tracer_provider(provider := TracerProvider())
+provider.add_span_processor(export.SimpleSpanProcessor(exporter := InMemorySpanExporter()))
+def test_exporter():
+    assert [span.name for span in exporter.get_finished_spans()] == ["load"]
+"""
+
+
+@pytest.mark.parametrize("options", [(), ("--zerostate-output=run.jsonl",)])
+@pytest.mark.parametrize("setup", ["", OWN_PROVIDER], ids=["default", "own-provider"])
+def test_fixture_counts_the_calls_of_installed_libraries(tmp_path, setup, options):
+    source = CALLS + setup
+    output = _pytest(tmp_path, source, *options)
+
+    assert f"{source.count('def test_')} passed" in output, output
+
+
+@pytest.mark.parametrize(
+    ("setup", "noun", "disabled", "cause"),
+    [
+        (
+            "import sqlite3; early = sqlite3.connect(':memory:')",
+            "queries",
+            "",
+            "a connection of sqlite3 was opened before",
+        ),
+        (
+            "apilevel = '2.0'\ndef connect(): pass",
+            "queries",
+            "",
+            "test_shop is imported, but not instrumented",
+        ),
+        ("import sqlite3", "queries", "sqlite3", "no instrumentation of a database"),
+        ("import requests", "http_calls", "*", "requests is imported, but not"),
+    ],
+    ids=["early-connection", "unknown-driver", "none-active", "http-client"],
+)
+def test_assertion_that_may_miss_calls_fails(tmp_path, setup, noun, disabled, cause):
+    source = f"{setup}\ndef test_limit(capspans): capspans.assert_{noun}(at_most=1)"
+    output = _pytest(tmp_path, source, OTEL_PYTHON_DISABLED_INSTRUMENTATIONS=disabled)
+
+    assert "1 failed" in output
+    assert f"- {cause}" in output
+
+
 def test_fixture_captures_spans_and_is_inert_otherwise(tmp_path):
     output = _run(tmp_path)
 
-    assert "imported: False" in output
+    assert "imported: False" in _pytest(tmp_path, SUITE, "-s", "-k", "unused")
     assert "enabled: False" in output
     assert "database queries: expected at most 1, got 3" in output
     assert "3 x SELECT 1" in output

@@ -5,7 +5,7 @@ import os
 import re
 import sys
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from importlib import import_module, metadata
 from importlib.machinery import PathFinder
@@ -133,6 +133,17 @@ def activate_instrumentations(
             covered.add("fastapi")
         sys.meta_path.insert(0, Advisor(covered, note, guard))
         run_file.record_scopes(e.module for e in entries if e.name not in skipped)
+
+
+def activate_selected(
+    names: Container[str], note: Callable[[str], None], **options: object
+) -> None:
+    """Like `activate_instrumentations`, but only for `names`, and without other adapters."""
+    skipped = disabled_instrumentations()
+    activator = _Activator(note, nullcontext, options)
+    for entry in metadata.entry_points(group="opentelemetry_instrumentor"):
+        if entry.name in names and skipped.isdisjoint({"*", entry.name}):
+            activator.schedule(entry)
 
 
 def _package(entry: metadata.EntryPoint) -> str:

@@ -35,6 +35,9 @@ _SAMPLED: Final = trace.TraceFlags(trace.TraceFlags.SAMPLED)
 
 global_provider: Final = trace.get_tracer_provider
 
+DISPLACED: Final[list[trace.TracerProvider]] = []
+"""The tracer's provider, once the program has set its own. It may still get automatic spans."""
+
 
 def when_spans_are_observed(callback: Callable[[], None]) -> None:
     """Call `callback` when the program prepares to export or capture spans itself."""
@@ -77,6 +80,7 @@ def allow_own_providers(
         if provider is switch or trace.get_tracer_provider() is not provider:
             return
         switch.switch(_Shared(ours, provider))
+        DISPLACED.append(ours)
         if hasattr(provider, "add_span_processor"):
             provider.add_span_processor(_Copier(ours, provider, export_url))
         else:
