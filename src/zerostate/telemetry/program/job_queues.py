@@ -23,6 +23,7 @@ from opentelemetry import trace
 from zerostate.telemetry.program import instrumentations, job_spans
 from zerostate.telemetry.program.celery_app import on_celery_app
 from zerostate.telemetry.program.celery_attempts import separate_attempts
+from zerostate.telemetry.program.child_jobs import ChildJobs
 from zerostate.telemetry.program.job_spans import (
     Headers,
     Job,
@@ -134,12 +135,16 @@ def _decode(encoded: bytes) -> Headers:
 
 def _adapt_celery() -> None:
     """Complete the spans of OpenTelemetry's instrumentation."""
+    children = ChildJobs()
 
     def stamp(headers: Any = None, **_: Any) -> None:
         if headers is not None:
             headers[job_spans.QUEUED_AT] = str(time.time())
 
     def measure(task: Any, **_: Any) -> None:
+        # An eager task runs inside another, whose slot it must not take.
+        if not task.request.is_eager:
+            children.start(task.request.id, trace.get_current_span())
         eta = task.request.eta
         due_unix_s = datetime.fromisoformat(str(eta)).timestamp() if eta else 0
         job_spans.record_wait(vars(task.request), due_unix_s)
@@ -156,7 +161,8 @@ def _adapt_celery() -> None:
         signals.task_prerun.connect(measure, weak=False)
         signals.task_failure.connect(excuse, weak=False)
         signals.task_retry.connect(_fail_celery_attempt, weak=False)
-        when_imported("celery.worker.request", _adapt_celery_request)
+        adapt_request = functools.partial(_adapt_celery_request, children)
+        when_imported("celery.worker.request", adapt_request)
         separate_attempts()
 
 
@@ -176,7 +182,7 @@ def _is_killed(error: object) -> bool:
     return isinstance(error, (errors.WorkerLostError, errors.TimeLimitExceeded))
 
 
-def _adapt_celery_request(module: Any) -> None:
+def _adapt_celery_request(children: ChildJobs, module: Any) -> None:
     def fail(
         request: Any, exc_info: Any, *_: Any, return_ok: bool = False, **__: Any
     ) -> object:
@@ -186,7 +192,8 @@ def _adapt_celery_request(module: Any) -> None:
             return None
         queue = request.delivery_info.get("routing_key") or ""
         job = Job("celery", queue, request.task.name, request.id, request.request_dict)
-        return killed(job, f"run/{job.name}", request.time_start or time.time(), error)
+        started_unix_s = request.time_start or time.time()
+        return killed(children, job, f"run/{job.name}", started_unix_s, error)
 
     _hook(module.Request, "on_failure", fail)
 
@@ -220,12 +227,20 @@ def _adapt_rq(rq: Any) -> None:
 
 
 def _adapt_rq_worker(rq: Any) -> None:
+    children = ChildJobs()
+
+    @contextmanager
+    def processing_in_child(job: Job) -> Iterator[None]:
+        with processing(job):
+            children.start(job.id, trace.get_current_span())
+            yield
+
     def process(_worker: Any, job: Any, *_: Any, **__: Any) -> object:
         name = "(unreadable job)"
         with suppress(rq.exceptions.DeserializationError):
             name = _rq_name(job)
         described = Job("rq", job.origin, name, job.id, _headers(job))
-        return _is_ours("rq") and processing(described)
+        return _is_ours("rq") and processing_in_child(described)
 
     def fail(_worker: Any, _job: Any, *exc_info: Any) -> None:
         record_failure(exc_info[1] if _is_ours("rq") else None)
@@ -236,7 +251,7 @@ def _adapt_rq_worker(rq: Any) -> None:
         started_unix_s = job.started_at.replace(tzinfo=UTC).timestamp()
         error = ChildProcessError(f"the job's process {_describe_exit(status)}")
         return _is_ours("rq") and killed(
-            described, f"process {name}", started_unix_s, error
+            children, described, f"process {name}", started_unix_s, error
         )
 
     def stop(worker: Any) -> None:

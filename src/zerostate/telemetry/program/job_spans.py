@@ -11,6 +11,7 @@ from opentelemetry.trace import SpanKind, StatusCode
 from typing_extensions import override
 
 from zerostate.telemetry.log_export.escaped_errors import note_escaped
+from zerostate.telemetry.program.child_jobs import ChildJobs, ChildSpan
 from zerostate.telemetry.program.own_providers import global_provider
 from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.recorder.aborts import fails_work
@@ -77,22 +78,47 @@ def processing(job: Job) -> Iterator[None]:
 
 @contextmanager
 def killed(
-    job: Job, span_name: str, started_unix_s: float, error: BaseException
+    children: ChildJobs,
+    job: Job,
+    span_name: str,
+    started_unix_s: float,
+    error: BaseException,
 ) -> Iterator[None]:
-    """Trace a job in the worker's main process, because its span died with the child."""
+    """Trace a job in the worker's main process, if its span has died with the child."""
+    is_lost, child = children.claim(job.id)
+    if not is_lost:
+        yield
+        return
     received = propagate.extract(job.headers, context.Context())
     sender = trace.get_current_span(received).get_span_context()
+    parent = _sampled_parent(child) if child else trace.INVALID_SPAN
     tracer = global_provider().get_tracer(SCOPE)
     with tracer.start_as_current_span(
-        span_name,
-        trace.set_span_in_context(trace.INVALID_SPAN, received),
+        child.name if child else span_name,
+        trace.set_span_in_context(parent, received),
         kind=SpanKind.CONSUMER,
         attributes=_attributes(job, "process"),
         links=[trace.Link(sender)] if sender.is_valid else [],
-        start_time=int(started_unix_s * NS_PER_S),
-    ):
+        start_time=child.start_ns if child else int(started_unix_s * NS_PER_S),
+    ) as span:
+        if child and isinstance(span, RecordedSpan):
+            # It becomes the parent of the spans that the child has exported.
+            span.span_id, span.parent_id = child.span_id, child.parent_id
+            span.given_parent = span.built_context = None
         record_failure(error)
         yield
+
+
+def _sampled_parent(child: ChildSpan) -> trace.Span:
+    """Return a parent that passes on the trace id and the sampling decision of `child`."""
+    ids = trace.SpanContext(
+        child.trace_id,
+        child.span_id,
+        is_remote=False,
+        trace_flags=trace.TraceFlags(trace.TraceFlags.SAMPLED),
+        trace_state=trace.TraceState.from_header([child.trace_state]),
+    )
+    return trace.NonRecordingSpan(ids)
 
 
 @final
