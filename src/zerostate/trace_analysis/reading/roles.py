@@ -9,10 +9,13 @@ from zerostate.trace_analysis.reading.call_status import http_status, rejection_
 from zerostate.trace_analysis.reading.calls import Call, CallKind, is_long_poll
 from zerostate.trace_analysis.reading.tables import role_keys as keys
 from zerostate.trace_analysis.reading.tables.conventions import (
+    API_SEGMENTS,
+    EVERYDAY_PROBE_WORDS,
     JSON_RPC,
     MCP_METHOD,
     MESSAGING_OPERATION,
     MIN_WAIT_S,
+    OPERATOR_SEGMENTS,
     OVERLOAD_STATUSES,
     PROBE_NAMES,
     PROCESSING,
@@ -51,6 +54,11 @@ _ID_IN_NAME: Final = re.compile(ID_IN_NAME, re.ASCII)
 """The word boundaries of RE2 know only ASCII letters."""
 
 _PROBE: Final = re.compile(PROBE_NAMES)
+_OPERATOR: Final = re.compile(OPERATOR_SEGMENTS)
+_API: Final = re.compile(API_SEGMENTS)
+
+_LAST_SEGMENT: Final = re.compile(r"(?:/|^[A-Z]+ \^?)([^/.]+|\.[^/]+|v[\d.]+)$")
+"""Django's routes have no leading slash. The dotted service of an RPC is no segment."""
 
 _PARAMETER: Final = re.compile(r"[{<:]\w|\(\?P<|\?(?!\$)")
 """A route such as ``/ping/{code}`` belongs to the application, despite its name."""
@@ -173,4 +181,11 @@ def is_health_check(operation: str) -> bool:
     match = _PROBE.search(operation)
     if match is None or _PARAMETER.match(operation, match.end()):
         return False
-    return not _OWNER.search(operation, 0, match.start())
+    if _OWNER.search(operation, 0, match.start()):
+        return False
+    word = match[0].strip("/").lower()
+    parent = _LAST_SEGMENT.search(operation, 0, match.start())
+    if word not in EVERYDAY_PROBE_WORDS or parent is None:
+        return True
+    is_in_api = word != "metrics" and _API.fullmatch(parent[1])
+    return bool(is_in_api or _OPERATOR.fullmatch(parent[1]))

@@ -6,7 +6,19 @@ from zerostate.trace_analysis.reading.roles import is_health_check
 
 
 @pytest.mark.parametrize(
-    "route", ["/healthz", "/actuator/health/**", "/api/v1/ready", "/up"]
+    "route",
+    [
+        "/healthz",
+        "/actuator/health/**",
+        "/api/v1/ready",
+        "/up",
+        "/metrics",
+        "/q/metrics",
+        "/-/ready",
+        "/shop/healthz",
+        "api/health/",
+        "/shop.v1.Orders/Ping",
+    ],
 )
 def test_route_of_a_monitor_is_a_health_check(route):
     assert is_health_check(f"GET {route}")
@@ -21,6 +33,10 @@ def test_route_of_a_monitor_is_a_health_check(route):
         "/ping/<code>",
         "/votes/up",
         "/upload",
+        "/api/metrics",
+        "/products/health",
+        "products/health/",
+        "/streams/live",
     ],
 )
 def test_route_of_a_resource_is_no_health_check(route):

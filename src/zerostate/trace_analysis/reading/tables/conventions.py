@@ -201,6 +201,20 @@ PROBE_WORDS: Final = (
 PROBE_NAMES: Final = f"{PROBE_WORDS}(?:/|$)"
 """Matches the operations that an orchestrator or a monitor calls, and no user."""
 
+EVERYDAY_PROBE_WORDS: Final = frozenset(
+    ("health", "healthy", "ready", "live", "alive", "ping", "metrics")
+)
+"""Those that also name an application's resources, as in ``/products/health``."""
+
+OPERATOR_SEGMENTS: Final = (
+    r"(?i)[-_.].*|q|actuator|admin|debug|internal|manage(?:ment)?|monitor(?:ing)?|ops"
+    r"|probes?|status|sys(?:tem)?"
+)
+"""Matches the segments of a path under which frameworks and operators put probes."""
+
+API_SEGMENTS: Final = r"(?i)api|rest|v\d[\w.]*"
+"""Likewise for the root of an API, whose ``metrics`` are the application's data."""
+
 LONG_POLL_NAMES: Final = (
     r"(?:^|[/. ])(?:(?:Long)?Poll|Watch|Subscribe)(?:[A-Z]\w*)?$|(?i:long[-_]?poll)"
 )
