@@ -78,6 +78,8 @@ def moved_calls(
     moved = set(filter(is_moved, gains))
     # One statement may fill a cache for another, such as a lookup by name for one by id.
     cached = {subject.family for subject in moved}
+    # A statement that the base never ran has not moved, whatever its family has done.
+    related = {s for s in gains if callers[s] and s.family in cached}
     is_reordered = cache(lambda test: _lost_predecessor(test, old, old, new))
     refreshed = {
         s for s, own in gains.items() if _is_refresh(s, own, callers[s], old, new)
@@ -88,7 +90,7 @@ def moved_calls(
         | {
             subject
             for subject, own in gains.items()
-            if (subject.family in cached or _CACHED_TABLE.search(subject.family))
+            if (subject in related or _CACHED_TABLE.search(subject.family))
             and _is_warm_up(own, new)
             and all(map(is_reordered, own))
         }

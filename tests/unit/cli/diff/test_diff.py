@@ -316,7 +316,7 @@ def test_failed_tests_are_one_cause(diff):
 @pytest.mark.parametrize(
     ("table", "has_moved", "is_reordered", "code"),
     [
-        ("content_type", True, True, 0),
+        ("content_type", True, True, 1),
         ("content_type", False, True, 1),
         ("django_content_type", False, True, 0),
         ("django_content_type", False, False, 1),

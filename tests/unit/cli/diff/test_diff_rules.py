@@ -113,6 +113,16 @@ def test_cache_is_filled_with_few_calls(regressions, count, is_regression):
     assert bool(found) == is_regression
 
 
+def test_new_statement_is_not_excused_by_a_moved_call_of_its_family(regressions):
+    new = AUTHOR.replace("name", "email")
+    before = [unit("a", AUTHOR), unit("b")]
+
+    assert not regressions(before, [unit("b", AUTHOR), unit("a")])
+    assert regressions(before, [unit("b", AUTHOR, new), unit("a")])
+    known = unit("c", new)
+    assert not regressions([*before, known], [unit("b", AUTHOR, new), unit("a"), known])
+
+
 def test_single_call_joins_the_cause_of_its_loop(regressions):
     after = [unit("a", *loop(12, VIEW, TEST)), unit("b", *loop(1, VIEW, TEST))]
 
