@@ -30,10 +30,15 @@ _DRAFT_NAME: Final = ".zerostate-output"
 _VERSION: Final = 1
 
 
-def label_inputs(paths: Sequence[Path], output_dir: Path) -> dict[str, Path]:
+def label_inputs(
+    paths: Sequence[Path], output_dir: Path, hidden: list[Path] | None = None
+) -> dict[str, Path]:
     """Return the input files by label: their paths relative to their common directory.
 
     A directory stands for all files below it, except hidden ones and the outputs.
+
+    Args:
+        hidden: Receives the hidden files and directories that are left out.
 
     Raises:
         InputFileError: A path is not a regular file or directory, or there are no files.
@@ -41,12 +46,13 @@ def label_inputs(paths: Sequence[Path], output_dir: Path) -> dict[str, Path]:
     excluded = Path(os.path.abspath(output_dir))  # noqa: PTH100  # normalises "..", not links
     files: list[Path] = []
     roots: list[Path] = []
+    hidden = [] if hidden is None else hidden
     for given in paths:
         path = Path(os.path.abspath(given))  # noqa: PTH100  # as above
         if path.is_dir():
             if path.is_relative_to(excluded):
                 raise InputFileError(f"input {given}: is part of the output directory")
-            files += _files_below(path, path.resolve(), {excluded.resolve()})
+            files += _files_below(path, path.resolve(), {excluded.resolve()}, hidden)
             roots.append(path)
         elif not path.is_file():
             reason = "not a regular file" if path.exists() else "no such file"
@@ -57,18 +63,23 @@ def label_inputs(paths: Sequence[Path], output_dir: Path) -> dict[str, Path]:
             files.append(path)
             roots.append(path.parent)
     if not files:
-        raise InputFileError("no input files: the directories are empty")
+        reason = "have only hidden files" if hidden else "are empty"
+        raise InputFileError(f"no input files: the directories {reason}")
+    hidden[:] = sorted({*hidden} - {*files, *roots})
     root = os.path.commonpath(roots)
     return {str(path.relative_to(root)): path for path in files}
 
 
-def _files_below(directory: Path, root: Path, seen: set[Path]) -> Iterator[Path]:
+def _files_below(
+    directory: Path, root: Path, seen: set[Path], hidden: list[Path]
+) -> Iterator[Path]:
     """Follow links, except into or above `root`; `seen` has the directories to skip."""
     try:
         for path in sorted(directory.iterdir()):
             if path.name.startswith("."):
-                continue
-            if path.is_file():
+                if Path(os.path.realpath(path)) not in seen:
+                    hidden.append(path)
+            elif path.is_file():
                 yield path
             elif not path.exists():
                 raise InputFileError(f"input {path}: broken symbolic link")
@@ -76,7 +87,7 @@ def _files_below(directory: Path, root: Path, seen: set[Path]) -> Iterator[Path]
                 overlaps = target.is_relative_to(root) or root.is_relative_to(target)
                 if not (overlaps and path.is_symlink()):
                     seen.add(target)
-                    yield from _files_below(path, root, seen)
+                    yield from _files_below(path, root, seen, hidden)
     except OSError as exc:
         raise InputFileError(f"input {directory}: {exc.strerror}") from exc
 

@@ -33,6 +33,15 @@ def test_unusable_input_is_rejected(root, path):
         label_inputs([root / path], root / "a/out")
 
 
+def test_hidden_files_are_reported_unless_they_are_named(root):
+    (root / "a/.out").mkdir()
+    labels = label_inputs([root / "a"], root / "a/.out", hidden := [])
+    assert (".hidden" in labels, hidden) == (False, [root / "a/.hidden"])
+
+    labels = label_inputs([root / "a", *hidden], root / "a/.out", hidden := [])
+    assert (".hidden" in labels, hidden) == (True, [])
+
+
 def test_linked_directories_are_followed_once(root):
     links = {"a/data": "b", "a/up": ".", "a/self": "a", "b/back": "a", "b/c/loop": "b"}
     for link, target in {**links, "b/results": "a/out"}.items():

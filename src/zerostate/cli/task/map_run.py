@@ -73,8 +73,10 @@ def run_map(
         ZeroStateError: The job could not be started.
     """
     started_s = time.monotonic()
+    hidden: list[Path] = []
     with json_errors(as_json=as_json):
-        inputs, program = label_inputs(paths, output_dir), Program.load(options)
+        inputs = label_inputs(paths, output_dir, hidden)
+        program = Program.load(options)
         program = program.resuming(fingerprint_of_outputs(output_dir))
         client = connect(node)
         info = asyncio.run(client.call("info", {}, timeout_s=RESPONSE_TIMEOUT_S))
@@ -114,6 +116,7 @@ def run_map(
         names = _peer_names(client)
         elapsed_s = time.monotonic() - started_s
         print_text(job.lines(len(inputs), output_dir, names, elapsed_s))
+    print_notes(_hidden_input_notes(hidden))
     if runner.warning:
         print_notes([one_line(f"warning: {runner.warning}")])
     if error is not None:
@@ -125,6 +128,13 @@ def run_map(
         remedy = "run the same command again"
     print_notes([f"note: {remedy} to process the remaining inputs"])
     return EXIT_TASK if error is None else exit_code_of(error)
+
+
+def _hidden_input_notes(hidden: Sequence[Path]) -> list[str]:
+    if not hidden:
+        return []
+    others = f" and {len(hidden) - 1:,} more" if hidden[1:] else ""
+    return [f"note: skipped the hidden {hidden[0]}{others}; to process one, name it"]
 
 
 def _peer_names(client: ControlClient) -> Response:
