@@ -147,22 +147,41 @@ def test_install_omits_optional_native_code_of_current_release(tmp_path):
 
 def test_install_reports_fallback_from_release_with_native_dependency(tmp_path):
     write_wheel(tmp_path, "shop", {}, requires="tax")
-    write_wheel(tmp_path, "shop", {}, requires="engine", version=2)
+    write_wheel(tmp_path, "shop", {}, requires="engine", version="1.1")
     write_wheel(tmp_path, "engine", {"core.so": ""}, tag=NATIVE_TAG)
     write_wheel(tmp_path, "tax", ACCELERATED, tag=NATIVE_TAG)
 
     bundle = unpack(Requirements(("shop", "tax")).install())
 
-    assert b"shop 1 instead of 2" in bytes(bundle.stream)
+    assert b"shop 1 instead of 1.1" in bytes(bundle.stream)
     assert ".packages/tax/__init__.py" in bundle.files
+
+
+def test_install_rejects_another_major_version_of_a_direct_requirement(tmp_path):
+    write_wheel(tmp_path, "shop", {}, requires="models")
+    write_wheel(tmp_path, "models", {})
+    write_wheel(tmp_path, "models", {"core.so": ""}, tag=NATIVE_TAG, version=2)
+    (tmp_path / "all.txt").write_text("shop\nModels\n")
+
+    for requirements in (
+        Requirements(("models",)),
+        Requirements(file=tmp_path / "all.txt"),
+    ):
+        with pytest.raises(InputFileError, match="models 1 instead of 2") as raised:
+            requirements.install()
+        assert "require models==1" in raised.value.hint
+    assert not unpack(Requirements(("models==1",)).install()).stream
+    assert b"models 1 instead" in bytes(
+        unpack(Requirements(("shop",)).install()).stream
+    )
 
 
 def test_install_reports_fallback_from_source_release_unless_pinned(tmp_path):
     for name in ("shop", "tax"):
         write_wheel(tmp_path, name, {})
-        (tmp_path / f"{name}-2.tar.gz").touch()
+        (tmp_path / f"{name}-1.1.tar.gz").touch()
 
     bundle = unpack(Requirements(("shop", "tax==1")).install())
 
     [notice] = bytes(bundle.stream).splitlines()
-    assert b"shop 1 instead of 2" in notice
+    assert b"shop 1 instead of 1.1" in notice

@@ -11,12 +11,12 @@ import subprocess
 import sys
 import tempfile
 import tomllib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import takewhile
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import unquote
 
 from zerostate.errors import InputFileError
@@ -97,6 +97,29 @@ _NETWORK_HINT: Final = "check the network connection and 'pip config list'"
 _log: Final = logging.getLogger(__name__)
 
 
+class _Fallback(NamedTuple):
+    """A package of which a native installation would get a newer release."""
+
+    name: str
+    used: str
+    current: str
+    reason: str
+
+    @property
+    def changes_major_version(self) -> bool:
+        return self.used.partition(".")[0] != self.current.partition(".")[0]
+
+    @property
+    def remedy(self) -> str:
+        return f"if it works with that release, require {self.name}=={self.used}"
+
+    def describe(self, verb: str) -> str:
+        return (
+            f"the script {verb} {self.name} {self.used} instead of {self.current},"
+            f" which {self.reason}"
+        )
+
+
 @dataclass(frozen=True, slots=True)
 class Requirements:
     specifiers: tuple[str, ...] = ()
@@ -122,11 +145,12 @@ class Requirements:
         with tempfile.TemporaryDirectory(prefix="zerostate-packages-") as temporary:
             directory, log = Path(temporary, "current"), Path(temporary, "log")
             chosen = current = self._install(directory, *_ALL_WHEELS, f"--log={log}")
-            notices = list(self._source_releases(current, _decode(log.read_bytes())))
+            fallbacks = list(self._source_releases(current, _decode(log.read_bytes())))
             if any(each.needs_native_code for each in current.values()):
                 directory = Path(temporary, "pure")
                 chosen = self._install_pure(directory, current)
-                notices += _downgrades(current, chosen)
+                fallbacks += _downgrades(current, chosen)
+            self._reject_other_major_versions(fallbacks)
             native = {name for each in chosen.values() for name in each.native_files}
             files = {}
             for path in directory.rglob("*"):
@@ -139,7 +163,22 @@ class Requirements:
             for each in chosen.values()
         )
         _log.warning("preparing the script's dependencies: %s", ", ".join(names))
+        notices = (f"{each.describe('gets')}; {each.remedy}" for each in fallbacks)
         return pack("\n".join(notices).encode(), files)
+
+    def _reject_other_major_versions(self, fallbacks: Sequence[_Fallback]) -> None:
+        """Keep the script from running with an API that it was not written for.
+
+        A package that only another one requires is within the range that that one supports.
+        """
+        files = _file_state(self.file, set()) if self.file else []
+        words = re.findall(
+            r"[\w.-]+", repr([self.specifiers, files]).replace("\\n", " ")
+        )
+        required = set(map(canonical_name, words))
+        for each in fallbacks:
+            if each.name in required and each.changes_major_version:
+                raise InputFileError(each.describe("would get")).with_hint(each.remedy)
 
     def _install(self, directory: Path, *options: str) -> dict[str, Distribution]:
         from_file = ["-r", str(self.file)] if self.file else []
@@ -167,7 +206,7 @@ class Requirements:
 
     def _source_releases(
         self, installed: Mapping[str, Distribution], log: str
-    ) -> Iterator[str]:
+    ) -> Iterator[_Fallback]:
         """Describe the unpinned packages whose later releases have no wheel, given pip's log.
 
         Letting pip consider those releases would run their build scripts.
@@ -179,7 +218,7 @@ class Requirements:
             if name in installed and name not in map(canonical_name, pins):
                 used = installed[name].version
                 if wheels.get(name) == used and _release(version) > _release(used):
-                    yield _notice(name, used, version, "has no suitable wheel")
+                    yield _Fallback(name, used, version, "has no suitable wheel")
 
 
 def _newest(releases: list[tuple[str, str]]) -> dict[str, str]:
@@ -193,17 +232,10 @@ def _release(version: str) -> list[int]:
 
 def _downgrades(
     current: Mapping[str, Distribution], chosen: Mapping[str, Distribution]
-) -> Iterator[str]:
+) -> Iterator[_Fallback]:
     for name, each in chosen.items():
         if (version := current.get(name, each).version) != each.version:
-            yield _notice(name, each.version, version, "depends on native code")
-
-
-def _notice(name: str, used: str, current: str, reason: str) -> str:
-    return (
-        f"the script gets {name} {used} instead of {current}, which {reason};"
-        f" if it works with that release, require {name}=={used}"
-    )
+            yield _Fallback(name, each.version, version, "depends on native code")
 
 
 def inline_dependencies(name: str, source: bytes) -> tuple[str, ...] | None:
