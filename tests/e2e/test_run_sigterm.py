@@ -235,8 +235,8 @@ signal.raise_signal(15)
 def test_watcher_ends_before_finalization(tmp_path):
     source = """
 import atexit, sys
-from zerostate.telemetry.program.threads import NATIVE_THREADS
-(watcher,) = NATIVE_THREADS
+from zerostate.telemetry.runtime.native import OTHER_THREADS
+(watcher,) = OTHER_THREADS
 sys.setswitchinterval(60)  # a thread that is ending keeps the GIL
 atexit._run_exitfuncs()
 print(watcher in sys._current_frames())

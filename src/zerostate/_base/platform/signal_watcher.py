@@ -134,6 +134,13 @@ class SignalDetector:
             )
         return False
 
+    @property
+    def is_displaced(self) -> bool:
+        """Whether native code or `faulthandler` has taken over the watched signal."""
+        if not (self._is_enabled and self._registration):
+            return False
+        return not (self._registration.is_ours and self._is_installed())
+
     def _is_installed(self) -> bool:
         """Return whether the kernel calls the handler of `faulthandler`."""
         if sys.platform == "linux" and self._registration:
@@ -179,7 +186,7 @@ class SignalWatcher:
         self._stop_requested, self._stopped = allocate_lock(), allocate_lock()
         # Python ends a thread that wakes during finalization with ``pthread_exit``, which
         # aborts the process if glibc cannot load libgcc.
-        atexit.register(self._stop)
+        atexit.register(self.stop)
 
     def start(self) -> list[int]:
         """Start the thread, also in a forked child, and list its id unless that fails."""
@@ -193,8 +200,10 @@ class SignalWatcher:
                 return [thread_id]
         return []
 
-    def _stop(self) -> None:
+    def stop(self) -> None:
+        """End the thread and release the detectors. Idempotent."""
         if self._thread_pid == os.getpid():
+            self._thread_pid = 0
             self._stop_requested.release()
             self._stopped.acquire(timeout=STOP_TIMEOUT_S)
         # Otherwise `faulthandler` reinstalls Python's handler late in finalization, and
@@ -211,6 +220,16 @@ class SignalWatcher:
                         self._callback(detector.number)
         finally:
             self._stopped.release()
+
+
+def has_native_handler(number: int) -> bool:
+    """Return whether the kernel's action is not ``SIG_DFL``. Always false except on Linux.
+
+    `signal.getsignal` does not know what native code has set since Python started.
+    """
+    if sys.platform == "linux" and _is_supported:
+        return bool(signal_actions.read(number).handler_address)
+    return False
 
 
 def restore_default(number: int) -> None:

@@ -12,15 +12,19 @@ from typing import Final, final
 from zerostate.cli.run.messages import note, write_lines
 from zerostate.cli.run.settings import VARIABLE, RunSettings
 from zerostate.telemetry import TelemetryHandle, run_file
-from zerostate.telemetry.export import exit_hooks
+from zerostate.telemetry.export import final_flush
 from zerostate.telemetry.export.pipeline import all_pipelines
 from zerostate.telemetry.program import processes
 from zerostate.telemetry.program.fetching import end_statements
 from zerostate.telemetry.program.root_span import RootSpan, uncaught_exception
+from zerostate.telemetry.runtime.termination import before_termination
 from zerostate.telemetry.serving.untraced import WATCH
 
 EXIT_TIMEOUT_S: Final = 5.0
 """Maximum time that exporting may delay the exit, as in the library."""
+
+MAX_TERMINATION_S: Final = 4 * EXIT_TIMEOUT_S
+"""Time after which a signal ends a flush that hangs. Each kind of telemetry has its own timeout."""
 
 
 @final
@@ -50,10 +54,11 @@ class Exits:
         self.reports: list[Callable[[bool], None]] = []
         """Callbacks for messages at exit, whose argument is whether a signal has stopped it."""
         atexit.register(self._exit)
-        processes.before_termination(self._terminate)
+        is_local = settings.prints_tree or not settings.exports
+        limit_s = 2 * run_file.EXIT_TIMEOUT_S if is_local else MAX_TERMINATION_S
+        before_termination(self._terminate, limit_s)
         processes.before_immediate_exit(self._exit_immediately)
         processes.around_exec(self._replacing, VARIABLE)
-        exit_hooks.is_exit_intercepted = True
 
     @property
     def _is_main_process(self) -> bool:
@@ -89,6 +94,7 @@ class Exits:
             failure = f"terminated by {signal_name}"
             self._root.end_others(failure)
             self._finish(failure=failure)
+            final_flush.flush()  # the program's own providers, whose exit handlers do not run
         finally:
             die()
 

@@ -21,9 +21,6 @@ _FORK_WARNING: Final = (
     0,
 )
 
-NATIVE_THREADS: Final[list[int]] = []
-"""Identifiers of our threads that neither `threading` nor `native` knows."""
-
 _all_threads: Final = threading.enumerate
 
 
@@ -86,6 +83,6 @@ def _filter_fork_warning() -> None:
     if _FORK_WARNING in filters:
         filters.remove(_FORK_WARNING)
     ours = {thread.ident for thread in _all_threads() if _is_ours(thread)}
-    ours.update(NATIVE_THREADS, (own.ident for own in native.running_threads()))
+    ours.update(native.OTHER_THREADS, (own.ident for own in native.running_threads()))
     if ours and len(sys._current_frames().keys() - ours) == 1:  # noqa: SLF001  # includes threads of `_thread`
         filters.insert(0, _FORK_WARNING)

@@ -164,6 +164,9 @@ class Thread:
 
 _RUNNING: Final[set[Thread]] = set()
 
+OTHER_THREADS: Final[list[int]] = []
+"""Identifiers of our threads that belong to neither `threading` nor this module."""
+
 
 def running_threads() -> list[Thread]:
     return list(_RUNNING)
