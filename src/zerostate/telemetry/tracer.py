@@ -13,7 +13,12 @@ from opentelemetry.trace import Tracer, TracerProvider
 from zerostate.telemetry import provider as process_provider
 from zerostate.telemetry import run_file
 from zerostate.telemetry.config import TelemetryConfig
-from zerostate.telemetry.export import ExportPipeline, LedgerSnapshot, SpanLedger
+from zerostate.telemetry.export import (
+    ExportPipeline,
+    LedgerSnapshot,
+    SpanLedger,
+    final_flush,
+)
 from zerostate.telemetry.export.pipeline import DEFAULT_EXIT_TIMEOUT_S
 from zerostate.telemetry.log_export.fastapi_export import before_auto_configure
 from zerostate.telemetry.pools import PoolPropagation
@@ -207,6 +212,8 @@ class TelemetryHandle:
                 self._config.logger,
             )
             self._pools.start()
+        if self._recorder is not None:
+            final_flush.add(self._recorder)
         return process_provider.install(self.provider)
 
     def _stop_logs(self, timeout_s: float) -> None:
@@ -268,6 +275,7 @@ class TelemetryHandle:
             if self._running is not None:
                 self._running.shutdown(max(0.0, deadline_s - monotonic()))
         finally:
+            final_flush.remove(self._recorder)
             self._ended.set()
         return self._is_flushed
 
@@ -296,7 +304,8 @@ def init_tracer(config: TelemetryConfig | None = None) -> TelemetryHandle:
     provider is left in place with a warning, and spans created through the returned
     handle are still exported. May be called again after `TelemetryHandle.shutdown`.
 
-    Invalid ``OTEL_*`` variables are ignored with a warning.
+    Until the shutdown, a SIGTERM or SIGHUP that would end the process first exports the
+    finished telemetry. Invalid ``OTEL_*`` variables are ignored with a warning.
 
     Raises:
         ConfigError: `config` is invalid or the installed OpenTelemetry version is

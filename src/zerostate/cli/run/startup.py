@@ -15,7 +15,7 @@ from zerostate.cli.run.messages import disclaim_anonymous_pipe, note
 from zerostate.cli.run.settings import VARIABLE, RunSettings
 from zerostate.errors import ConfigError
 from zerostate.telemetry import TelemetryConfig, TelemetryHandle, init_tracer, run_file
-from zerostate.telemetry.export import DestinationConfig, FileTarget
+from zerostate.telemetry.export import DestinationConfig, FileTarget, exit_hooks
 from zerostate.telemetry.profiling.known_frames import recognise
 from zerostate.telemetry.profiling.stacks import LAUNCHED
 from zerostate.telemetry.program import (
@@ -88,6 +88,7 @@ def start(isolation: AbstractContextManager[object]) -> None:
     is_exported = settings.exports and not settings.prints_tree
     with guard():
         threads.block_signals_in_our_threads()
+        exit_hooks.is_exit_intercepted = True
         telemetry = _init_tracer(settings)
         collect_metrics = start_other_signals(telemetry, is_exported=is_exported)
         root = RootSpan(telemetry.provider)

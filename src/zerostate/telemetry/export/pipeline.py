@@ -116,7 +116,7 @@ class ExportPipeline(Generic[SpanT]):
         self._report = DropReporter(ledger, self._clock, logger)
         self._capacity = batch.max_queue_spans
         self._shutdown_lock = native.new_lock()
-        self._is_shut_down = False
+        self._is_shut_down = self._is_drained = False
         self._is_flushed = True
         self._reset()
         _PIPELINES.add(self)
@@ -337,6 +337,7 @@ class ExportPipeline(Generic[SpanT]):
         lost = self._ledger.lost_or_spooled()
         total_s = wait_s(timeout_s, DEFAULT_TIMEOUT_S)
         is_done = self._drain(self._deadline_ns(total_s), total_s)
+        self._is_drained = True
         self._ledger.close()
         deferred_logs.write_pending()
         self._report.report(is_last=True)
@@ -402,7 +403,11 @@ class ExportPipeline(Generic[SpanT]):
         self._reset()
 
     def exit(self) -> None:
-        self.shutdown(self._exit_timeout_s)
+        """Shut down before the process ends, or complete a shutdown that a signal interrupted."""
+        timeout_s = self._exit_timeout_s
+        if self._is_shut_down and not self._is_drained:
+            self._drain(self._deadline_ns(timeout_s), timeout_s)
+        self.shutdown(timeout_s)
 
 
 def _abandon_all(deliveries: Sequence[DeliveryWorker]) -> None:
