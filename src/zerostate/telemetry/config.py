@@ -28,8 +28,8 @@ Compression = Literal["none", "gzip", "zstd"]
 class BatchConfig:
     """Batching settings for finished spans."""
 
-    max_queue_spans: int = 2048
-    """Queue capacity in spans.
+    max_queue_spans: int | None = None
+    """Maximum number of spans that await encoding. By default, `max_queue_bytes` limits them.
 
     When the queue is full, new spans are dropped and counted (OTEL_BSP_MAX_QUEUE_SIZE).
     """
@@ -42,9 +42,10 @@ class BatchConfig:
     (OTEL_BSP_SCHEDULE_DELAY, which is in milliseconds).
     """
 
-    max_queue_bytes: int = 8 << 20
+    max_queue_bytes: int = 32 << 20
     """Maximum size of encoded batches awaiting delivery, at least 64 KiB. Beyond it,
-    batches are spooled, or dropped and counted.
+    batches are spooled, or dropped and counted. A burst of spans that await encoding may
+    take as much memory again. Log records have separate queues of these sizes.
     """
 
 

@@ -54,4 +54,6 @@ def record_scopes(names: Iterable[str]) -> None:
 
 
 def with_long_queue(batch: BatchConfig) -> BatchConfig:
-    return replace(batch, max_queue_spans=max(batch.max_queue_spans, MAX_QUEUE_SPANS))
+    return replace(
+        batch, max_queue_spans=max(batch.max_queue_spans or 0, MAX_QUEUE_SPANS)
+    )

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, Self, final
 from opentelemetry.trace import Tracer, TracerProvider
 
 from zerostate.telemetry import provider as process_provider
-from zerostate.telemetry import run_file
+from zerostate.telemetry import queued_spans, run_file
 from zerostate.telemetry.config import TelemetryConfig
 from zerostate.telemetry.export import (
     ExportPipeline,
@@ -19,6 +19,7 @@ from zerostate.telemetry.export import (
     SpanLedger,
     final_flush,
 )
+from zerostate.telemetry.export.lost_spans import Loss, LossFormat
 from zerostate.telemetry.export.pipeline import DEFAULT_EXIT_TIMEOUT_S
 from zerostate.telemetry.log_export.fastapi_export import before_auto_configure
 from zerostate.telemetry.pools import PoolPropagation
@@ -370,6 +371,10 @@ def _recorder(
             stacks.annotate_ended(spans)
         return encode_batch(encoder, spans)
 
+    def encode_losses(losses: "Sequence[Loss]") -> bytes:
+        redacted = Redactor(sanitiser).attributes(recorder.resource_attributes)
+        return queued_spans.encode_losses(redacted, losses)
+
     pipeline: ExportPipeline[RecordedSpan | ForwardedSpan] | None = None
     configured, batch = destinations(config), config.batch
     exit_s = DEFAULT_EXIT_TIMEOUT_S
@@ -379,7 +384,14 @@ def _recorder(
         exit_s = run_file.EXIT_TIMEOUT_S if len(configured) == 1 else exit_s
     if configured:
         pipeline = ExportPipeline(
-            encode, configured, batch, ledger, config.logger, exit_timeout_s=exit_s
+            encode,
+            configured,
+            batch,
+            ledger,
+            config.logger,
+            exit_timeout_s=exit_s,
+            size_of=queued_spans.estimated_bytes,
+            losses=LossFormat(queued_spans.place_of, encode_losses),
         )
     recorder = RecorderProvider(
         resource=resource,

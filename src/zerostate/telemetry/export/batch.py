@@ -140,8 +140,8 @@ class BatchLimits(Protocol):
     """The subset of ``BatchConfig`` that the pipeline uses."""
 
     @property
-    def max_queue_spans(self) -> int:
-        """Queue capacity in spans."""
+    def max_queue_spans(self) -> int | None:
+        """Queue capacity in spans, or None for a limit in bytes."""
 
     @property
     def max_batch_spans(self) -> int:

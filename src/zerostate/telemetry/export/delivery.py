@@ -1,7 +1,8 @@
 """Per-destination delivery worker with its own queue, thread and retry state."""
 
+import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from logging import Logger
 from typing import Final, final
 
@@ -18,6 +19,7 @@ from zerostate.telemetry.export.batch import (
 from zerostate.telemetry.export.destination import DestinationConfig
 from zerostate.telemetry.export.destination_stats import DestinationStats
 from zerostate.telemetry.export.durations import MAX_WAIT_S
+from zerostate.telemetry.export.lost_spans import Loss, LostSpans
 from zerostate.telemetry.export.outage import Outage
 from zerostate.telemetry.export.overflow import OverflowHandler
 from zerostate.telemetry.export.rate_limited_log import RateLimitedLog
@@ -34,6 +36,11 @@ DRAIN_WAIT_S: Final = 0.5
 """Maximum backoff during shutdown, unless the receiver requests more.
 
 After an outage the normal backoff would be half a minute.
+"""
+
+PATIENCE_S: Final = 300.0
+"""Default time after which a batch moves to the spool, or makes way for others in a full
+queue. The receiver may be failing because of this very batch.
 """
 
 _ERROR_BACKOFF_S: Final = 5.0
@@ -68,11 +75,12 @@ class DeliveryWorker:
         jitter: Callable[[], float],
         max_batch_spans: int = 1,
         items: str = "spans",
+        encode_losses: Callable[[Sequence[Loss]], bytes] | None = None,
     ) -> None:
         """Open the transport and the spool.
 
         Pending batches are merged up to `max_batch_spans`. `items` names the payload in
-        logs.
+        logs. With `encode_losses`, the receiver is told which traces have lost spans.
 
         Raises:
             ConfigError: The transport or spool cannot be opened.
@@ -84,6 +92,7 @@ class DeliveryWorker:
         self._limited_log = RateLimitedLog(logger, clock)
         self._jitter = jitter
         self._items = items
+        self._encode_losses = encode_losses
         self._max_batch_spans = max_batch_spans
         url = getattr(config.target, "url", "")  # a file or custom target has none
         self._url_suffix = f" at {url.partition('?')[0]}" if url else ""
@@ -98,6 +107,8 @@ class DeliveryWorker:
         self._woken = native.Event()
         self._pending: deque[Batch] = deque()
         self._pending_bytes = 0
+        self._has_overflowed = False
+        self.lost = LostSpans()
         self._current: Batch | None = None
         self._offered = self._settled = 0
         self._failures = 0
@@ -148,8 +159,28 @@ class DeliveryWorker:
                 self._add_pending_bytes(size)
                 self._wake()
                 return
+            self._has_overflowed = True
             self._publish()
-        self._overflow.save_or_drop(batch, DropReason.BYTES_FULL)
+        self._save_or_drop(batch, DropReason.BYTES_FULL)
+
+    def _save_or_drop(self, batch: Batch, reason: DropReason) -> None:
+        if not self._overflow.save_or_drop(batch, reason):
+            self._note_lost(batch)
+
+    def _note_lost(self, batch: Batch) -> None:
+        if self._encode_losses is not None:
+            self.lost.note_request(batch.payload)
+
+    def _report_losses(self) -> None:
+        """Queue the markers of lost spans, even beyond the limit. They count as no spans."""
+        if self._encode_losses is None or not (losses := self.lost.take()):
+            return
+        payload = self._encode_losses(losses)
+        with self._lock:
+            if not self.is_stopped:
+                self._offered += 1
+                self._pending.append(Batch(payload, 0, self._offered))
+                self._add_pending_bytes(len(payload))
 
     def _add_pending_bytes(self, change_bytes: int) -> None:
         self._pending_bytes += change_bytes
@@ -323,6 +354,7 @@ class DeliveryWorker:
         if isinstance(outcome, PermanentFailure):
             self._report_failure(outcome)
             self._drop(batch, DropReason.REFUSED)
+            self._note_lost(batch)
             return
         if self._failures:
             self._logger.info(
@@ -337,6 +369,8 @@ class DeliveryWorker:
         self._is_spool_next = batch.entry is None
         if self._account.exported(batch, outcome.rejected_spans):
             self._overflow.done(batch)
+        self._has_overflowed = False
+        self._report_losses()
         self._release(batch)
 
     def _drop(self, batch: Batch, reason: DropReason) -> None:
@@ -366,9 +400,15 @@ class DeliveryWorker:
         first_ns = now_ns if batch.first_attempt_ns is None else batch.first_attempt_ns
         elapsed_s = (self._not_before_ns - first_ns) / NS_PER_S
         # Spooled batches stay on disk and are retried indefinitely.
-        if batch.entry is None and elapsed_s > self._config.retry.max_elapsed_s:
-            self._overflow.save_or_drop(batch, DropReason.GAVE_UP)
+        if batch.entry is None and elapsed_s > self._max_elapsed_s():
+            self._has_overflowed = False
+            self._save_or_drop(batch, DropReason.GAVE_UP)
             self._release(batch)
+
+    def _max_elapsed_s(self) -> float:
+        if (configured_s := self._config.retry.max_elapsed_s) is not None:
+            return configured_s
+        return PATIENCE_S if self.has_spool or self._has_overflowed else math.inf
 
     def _report_failure(self, outcome: RetryableFailure | PermanentFailure) -> None:
         if self._failures == 0:

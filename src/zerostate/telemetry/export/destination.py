@@ -9,8 +9,8 @@ from zerostate.telemetry.export.batch import Target
 from zerostate.telemetry.export.durations import is_positive_seconds
 from zerostate.telemetry.export.retry import RetryConfig
 
-DEFAULT_MAX_PENDING_BYTES: Final = 8 * 1024 * 1024
-"""Memory limit per destination: about 38,000 typical spans of 218 bytes, or 7 s at
+DEFAULT_MAX_PENDING_BYTES: Final = 32 * 1024 * 1024
+"""Memory limit per destination: about 150,000 typical spans of 218 bytes, or 30 s at
 5,000 spans per second.
 """
 

@@ -54,12 +54,12 @@ class OverflowHandler:
         """Whether the spool contains any batches."""
         return self._spool is not None and len(self._spool) > 0
 
-    def save_or_drop(self, batch: Batch, reason: DropReason) -> None:
-        """Spool an in-memory `batch`, or count it as dropped for `reason`."""
+    def save_or_drop(self, batch: Batch, reason: DropReason) -> bool:
+        """Spool an in-memory `batch`, or count it as dropped for `reason` and return False."""
         spool = self._current()
         if spool is None:
             self._account.dropped(batch, reason)
-            return
+            return False
         try:
             spool.write(
                 batch.payload,
@@ -70,6 +70,8 @@ class OverflowHandler:
         except OSError as error:
             self._account.dropped(batch, reason)
             self._log_error(error)
+            return False
+        return True
 
     def _log_error(self, error: OSError) -> None:
         name = self._config.name

@@ -2,6 +2,7 @@
 
 import atexit
 import os
+import sys
 import weakref
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -12,6 +13,7 @@ from zerostate.clock import Clock, SystemClock
 from zerostate.errors import ConfigError
 from zerostate.telemetry.export import exit_hooks
 from zerostate.telemetry.export.batch import BatchLimits, Encoded
+from zerostate.telemetry.export.burst import UNMEASURED_ITEMS, BurstBudget
 from zerostate.telemetry.export.delivery import DeliveryWorker
 from zerostate.telemetry.export.destination import DestinationConfig
 from zerostate.telemetry.export.drop_report import REPORT_EVERY_S, DropReporter
@@ -22,6 +24,7 @@ from zerostate.telemetry.export.durations import (
     wait_s,
 )
 from zerostate.telemetry.export.ledger import SpanLedger
+from zerostate.telemetry.export.lost_spans import LossFormat
 from zerostate.telemetry.export.retry import random_ratio
 from zerostate.telemetry.export.snapshot import DropReason
 from zerostate.telemetry.export.suppression import run_suppressed
@@ -65,6 +68,8 @@ class ExportPipeline(Generic[SpanT]):
         exit_timeout_s: float = DEFAULT_EXIT_TIMEOUT_S,
         clock: Clock | None = None,
         jitter: Callable[[], float] = random_ratio,
+        size_of: Callable[[SpanT], int] = sys.getsizeof,
+        losses: LossFormat | None = None,
     ) -> None:
         """Open the destinations.
 
@@ -76,6 +81,8 @@ class ExportPipeline(Generic[SpanT]):
             exit_timeout_s: Maximum time that exporting may delay process exit.
             clock: Clock for backoff and deadlines.
             jitter: Source of backoff jitter, from 0 to 1.
+            size_of: Estimates the memory of a span, if `batch` has no limit in spans.
+            losses: Lets the destinations mark the traces that have lost spans.
 
         Raises:
             ConfigError: A setting is invalid or a destination cannot be opened.
@@ -98,7 +105,12 @@ class ExportPipeline(Generic[SpanT]):
         self._delay_s = min(batch.delay_s, MAX_WAIT_S)
         self._max_request_bytes = min(c.max_request_bytes for c in destinations)
         self._queue: deque[SpanT] = deque()
-        ledger.watch(cast("deque[object]", self._queue), batch.max_queue_spans)
+        self._capacity = batch.max_queue_spans or max(UNMEASURED_ITEMS, self._max_batch)
+        self._size_of, self._losses = size_of, losses
+        self._max_burst_bytes = 0
+        if batch.max_queue_spans is None:
+            self._max_burst_bytes = max(c.max_pending_bytes for c in destinations)
+        ledger.watch(cast("deque[object]", self._queue), self._capacity)
         self._deliveries = [
             DeliveryWorker(
                 config,
@@ -110,11 +122,11 @@ class ExportPipeline(Generic[SpanT]):
                 jitter=jitter,
                 max_batch_spans=batch.max_batch_spans,
                 items=ledger.items,
+                encode_losses=losses.encode if losses else None,
             )
             for config in destinations
         ]
         self._report = DropReporter(ledger, self._clock, logger)
-        self._capacity = batch.max_queue_spans
         self._shutdown_lock = native.new_lock()
         self._is_shut_down = self._is_drained = False
         self._is_flushed = True
@@ -128,6 +140,7 @@ class ExportPipeline(Generic[SpanT]):
 
     def _reset(self) -> None:
         self._threads: list[native.Thread] = []
+        self._burst = BurstBudget(self._size_of, self._max_burst_bytes)
         self._has_any_thread = False
         self._starting = native.new_lock()
         self._woken, self._has_work = native.Event(), native.Event()
@@ -150,15 +163,24 @@ class ExportPipeline(Generic[SpanT]):
             if length >= self._wake_threshold:
                 self._wake_encoder(length + 1)
         else:
-            self._drop_span()
+            self._put_beyond_capacity(span)
 
-    def _drop_span(self) -> None:
+    def _put_beyond_capacity(self, span: SpanT) -> None:
         if self._is_shut_down:
             self._ledger.dropped_after_shutdown()
             return
-        self._ledger.dropped_queue_full()
+        if self._burst.admit(span):
+            self._queue.append(span)
+        else:
+            self._ledger.dropped_queue_full()
+            self._note_lost(span)
         if not self._threads:
             self._start()
+
+    def _note_lost(self, span: SpanT) -> None:
+        if self._losses and (place := self._losses.place_of(span)):
+            for delivery in self._deliveries:
+                delivery.lost.note(place)
 
     def _wake_encoder(self, length: int) -> None:
         if not self._threads:
@@ -238,6 +260,7 @@ class ExportPipeline(Generic[SpanT]):
 
     def _export_batch(self) -> int:
         spans = cast("list[SpanT]", self._ledger.take(self._max_batch))
+        self._burst.keep_newest(len(self._queue) - self._capacity)
         if spans:
             self._export(spans)
         return len(spans)
@@ -267,6 +290,7 @@ class ExportPipeline(Generic[SpanT]):
         middle = len(spans) // 2
         if middle == 0:
             self._ledger.not_encoded(1, DropReason.TOO_LARGE)
+            self._note_lost(spans[0])
             return
         self._export(spans[:middle])
         self._export(spans[middle:])

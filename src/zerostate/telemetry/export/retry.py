@@ -24,9 +24,10 @@ class RetryConfig:
     max_s: float = 30.0
     """Maximum delay between attempts, capped at `MAX_WAIT_S`."""
 
-    max_elapsed_s: float = 300.0
+    max_elapsed_s: float | None = None
     """Time after the first attempt at which a batch is spooled or dropped. 0 disables
-    retries; infinity retries forever.
+    retries; infinity retries forever. By default it is 5 minutes, but applies only if there
+    is a spool or the queue has overflowed.
     """
 
     def __post_init__(self) -> None:
@@ -37,7 +38,7 @@ class RetryConfig:
             is_seconds(self.initial_s) and self.max_s < self.initial_s
         ):
             problems.append(f"retry.max_s: must be >= initial_s, got {self.max_s}")
-        if not is_seconds(self.max_elapsed_s):
+        if self.max_elapsed_s is not None and not is_seconds(self.max_elapsed_s):
             problems.append(
                 f"retry.max_elapsed_s: must be >= 0, got {self.max_elapsed_s}"
             )

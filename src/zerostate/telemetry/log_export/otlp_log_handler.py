@@ -37,7 +37,7 @@ from zerostate.units import NS_PER_S
 
 @dataclass(frozen=True, slots=True)
 class _Limits:
-    max_queue_spans: int = 2048
+    max_queue_spans: int | None = None
     max_batch_spans: int = 512
     delay_s: float = 1.0
 
@@ -50,6 +50,9 @@ _SEVERITIES: Final = (
     (logging.DEBUG, 5),
 )
 """Minimum logging level of each ``SeverityNumber`` (OpenTelemetry, "Logs Data Model")."""
+
+_RECORD_OVERHEAD_BYTES: Final = 200
+"""Memory of the Python objects around a queued record."""
 
 _MAX_LEVELS: Final = 64
 """Size of the cache of encoded levels; a program has about six."""
@@ -111,7 +114,12 @@ class OtlpLogHandler(logging.Handler):
         self.url: Final[str] = getattr(destination.target, "url", "")
         self.ledger: Final = SpanLedger("log records")
         self.pipeline: Final = ExportPipeline(
-            self._encode, [destination], _Limits(), self.ledger, logger
+            self._encode,
+            [destination],
+            _Limits(),
+            self.ledger,
+            logger,
+            size_of=_queued_bytes,
         )
 
     @override
@@ -154,6 +162,10 @@ class OtlpLogHandler(logging.Handler):
     def _encode(self, batch: Sequence[tuple[_Scope, bytes]]) -> Encoded:
         resource = delimited(b"\x0a", key_values(b"\x0a", self._resource()))
         return Encoded(_encode_request(resource, batch))
+
+
+def _queued_bytes(record: tuple[_Scope, bytes]) -> int:
+    return _RECORD_OVERHEAD_BYTES + len(record[1])
 
 
 def _is_export_thread() -> bool:

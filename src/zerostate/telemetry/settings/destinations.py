@@ -53,8 +53,8 @@ def destinations(config: EffectiveConfig) -> tuple[DestinationConfig, ...]:
 
 
 def logs_destination(config: EffectiveConfig) -> DestinationConfig:
-    """Return the destination for log records: the span destination without its spool."""
-    return replace(_otlp(config), name="logs", target=logs_target(config), spool=None)
+    """Return the destination for log records, which is like that for spans."""
+    return replace(_otlp(config), name="logs", target=logs_target(config))
 
 
 def logs_target(config: EffectiveConfig) -> Target:

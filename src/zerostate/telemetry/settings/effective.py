@@ -302,10 +302,11 @@ def _batch(batch: BatchConfig | None, settings: Settings) -> BatchConfig:
         ("OTEL_BSP_MAX_QUEUE_SIZE",),
         parse_count,
         default.max_queue_spans,
+        show=lambda spans: str(spans or "limited in bytes"),
     )
 
     def parse_batch(text: str) -> int:
-        if parse_count(text) > queue_spans:
+        if queue_spans is not None and parse_count(text) > queue_spans:
             raise ValueError(f"{text!r} exceeds the queue size")
         return parse_count(text)
 
@@ -316,7 +317,7 @@ def _batch(batch: BatchConfig | None, settings: Settings) -> BatchConfig:
             None if batch is None else batch.max_batch_spans,
             ("OTEL_BSP_MAX_EXPORT_BATCH_SIZE",),
             parse_batch,
-            min(default.max_batch_spans, queue_spans),
+            min(default.max_batch_spans, queue_spans or default.max_batch_spans),
         ),
         delay_s=settings.pick(
             "batch.delay_s",
@@ -372,11 +373,16 @@ def _limits(limits: SpanLimits | None, settings: Settings) -> SpanLimits:
 
 def _check(effective: EffectiveConfig, problems: list[str]) -> None:
     batch = effective.batch
-    if batch.max_queue_spans < 1:
+    if batch.max_queue_spans is not None and batch.max_queue_spans < 1:
         problems.append(
             f"batch.max_queue_spans: must be >= 1, got {batch.max_queue_spans}"
         )
-    if not 1 <= batch.max_batch_spans <= batch.max_queue_spans:
+    if batch.max_queue_spans is None:
+        if batch.max_batch_spans < 1:
+            problems.append(
+                f"batch.max_batch_spans: must be >= 1, got {batch.max_batch_spans}"
+            )
+    elif not 1 <= batch.max_batch_spans <= batch.max_queue_spans:
         problems.append(
             f"batch.max_batch_spans: {batch.max_batch_spans} is not between 1 and"
             f" max_queue_spans ({batch.max_queue_spans})"
