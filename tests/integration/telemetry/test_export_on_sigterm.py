@@ -55,8 +55,7 @@ ENDINGS = {
         0,
     ),
     "during the shutdown": (
-        "record(); telemetry._recorder._sink._ledger.lost_or_spooled = terminate\n"
-        "telemetry.shutdown()",
+        "record(); telemetry._ledger.lost_or_spooled = terminate; telemetry.shutdown()",
         KILLED,
     ),
 }

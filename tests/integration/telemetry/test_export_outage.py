@@ -25,6 +25,7 @@ BYTES_PER_SPAN = 218
 """Encoded size of a typical span."""
 TICK_S = 0.01
 PAYLOAD = b"x" * (BYTES_PER_SPAN - 10)
+MAX_PENDING_BYTES = 8 * 1024 * 1024
 MAX_GROWTH_BYTES = 100 * 1024 * 1024
 """Two destinations' 8 MiB limits, plus the receiver's stored requests and slack."""
 
@@ -85,10 +86,15 @@ def test_every_span_is_accounted_for_during_outage(
         base = f"http://127.0.0.1:{receiver.port}"
         ledger = SpanLedger()
         configs = [
-            DestinationConfig(name="memory", target=HttpTarget(url=base + "/memory")),
+            DestinationConfig(
+                name="memory",
+                target=HttpTarget(url=base + "/memory"),
+                max_pending_bytes=MAX_PENDING_BYTES,
+            ),
             DestinationConfig(
                 name="spool",
                 target=HttpTarget(url=base + "/spool"),
+                max_pending_bytes=MAX_PENDING_BYTES,
                 spool=SpoolConfig(directory=str(tmp_path)),
             ),
         ]
@@ -99,7 +105,7 @@ def test_every_span_is_accounted_for_during_outage(
     at = ledger.snapshot().destinations
     assert at["spool"].spooled > 0
     assert sum(at["memory"].dropped.values()) > 0
-    assert all(d.pending_bytes <= 8 * 1024 * 1024 for d in at.values())
+    assert all(d.pending_bytes <= MAX_PENDING_BYTES for d in at.values())
 
     with Receiver(port=receiver.port) as back:
         pipeline.force_flush(1)

@@ -29,7 +29,12 @@ UNUSABLE = [
     ("OTEL_EXPORTER_OTLP_COMPRESSION", "brotli", "'brotli' is not one of", "none"),
     ("OTEL_EXPORTER_OTLP_TIMEOUT", "-1", "'-1' is not a number", "10000"),
     ("OTEL_BSP_EXPORT_TIMEOUT", "nan", "'nan' is not a number", "600000"),
-    ("OTEL_BSP_MAX_QUEUE_SIZE", "0", "'0' is not a positive integer", "2048"),
+    (
+        "OTEL_BSP_MAX_QUEUE_SIZE",
+        "0",
+        "'0' is not a positive integer",
+        "limited in bytes",
+    ),
     ("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "9" * 99, "is not a positive integer", "512"),
     ("OTEL_BSP_SCHEDULE_DELAY", "soon", "'soon' is not a number", "5000"),
     ("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "-1", "'-1' is not a non-negative", "128"),

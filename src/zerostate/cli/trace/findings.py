@@ -1,5 +1,7 @@
 """The findings of a trace as text, for ``zerostate trace show`` and MCP."""
 
+from typing import Final
+
 from zerostate.cli.failures import one_line
 from zerostate.cli.query import QueryClient
 from zerostate.cli.responses import check_response
@@ -15,6 +17,8 @@ from zerostate.units import format_duration
 from zerostate.verification.analysed_spans import timed_span
 from zerostate.verification.traces import Trace
 
+_TOO_LARGE: Final = "This trace is too large to analyse for findings."
+
 
 async def fetch_trace_findings(
     query: QueryClient, trace_id: str
@@ -28,13 +32,12 @@ async def fetch_trace_findings(
 
 
 def trace_finding_lines(response: TraceFindings | None) -> list[str]:
-    if response and not response["analysed"]:
-        return ["This trace is too large to analyse for findings."]
     if not response:
         return []
     summary = response.get("jobSummary")
     return [
         *([one_line(summary)] if summary else []),
+        *([] if response["analysed"] else [_TOO_LARGE]),
         *map(finding_text, response["findings"]),
     ]
 

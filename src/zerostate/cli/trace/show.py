@@ -61,7 +61,7 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
                 "error_origin": origin,
                 "job_summary": findings and findings.get("jobSummary"),
                 "findings": findings["findings"]
-                if findings and findings["analysed"]
+                if findings and (findings["analysed"] or findings["findings"])
                 else None,
                 "spans": spans,
                 "linked_traces": [dataclasses.asdict(link) for link in linked],

@@ -5,6 +5,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, final
 
+import pyarrow as pa
+import pyarrow.compute as pc
+
 from zerostate._base.caches import LruCache
 from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
@@ -33,13 +36,13 @@ from zerostate.stack.selection.trace_sample import (
     within_budget,
 )
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
-from zerostate.stack.store import OperationMetrics, Reader, Trace
+from zerostate.stack.store import OperationMetrics, Reader, StoredSpan, Trace
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.capabilities.analysis import Analysis, Sample, TraceSize
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, attempt
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.parser import condition_of
-from zerostate.trace_analysis.findings.detectors import SLOW_QUERY_NS
+from zerostate.trace_analysis.findings.detectors import DROPPED_SPANS, SLOW_QUERY_NS
 from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.reading.roles import operation_name
 
@@ -63,6 +66,9 @@ _OUTLIER_RATIO: Final = 20
 
 MAX_FINDINGS: Final = 100
 
+_MAX_MARKERS: Final = 100
+"""Reports of dropped spans that are read from a large trace, each with its own query."""
+
 _CACHE_BYTES: Final = 6 * 10**6
 """Enough for the samples of a few views, which change little from one refresh to the next."""
 
@@ -70,18 +76,19 @@ _CACHE_BYTES: Final = 6 * 10**6
 async def findings_of_trace(
     reader: Reader, trace_id: bytes, clock: Clock
 ) -> TraceFindings:
-    """Analyse one trace, unless it is too large.
+    """Analyse one trace. Of one that is too large, report only the dropped spans.
 
     Raises:
         TraceNotFoundError: The trace is not stored.
     """
-    body: TraceFindings = {"traceId": trace_id.hex(), "findings": [], "analysed": False}
-    if len(await reader.outline_table(trace_id)) > MAX_READ_SPANS:
-        return body
+    outlines = await reader.outline_table(trace_id)
+    is_analysed = len(outlines) <= MAX_READ_SPANS
     try:
-        trace = await reader.trace(trace_id)
+        trace = await reader.trace(trace_id) if is_analysed else None
     except ResultTooLargeError:
-        return body
+        trace, is_analysed = None, False
+    if not is_analysed:
+        trace = await _loss_markers(reader, trace_id, outlines)
     if trace is None:
         raise TraceNotFoundError("No traces found")
 
@@ -91,7 +98,16 @@ async def findings_of_trace(
             findings = analysed.findings(clock.wall_ns())[:MAX_FINDINGS]
             return list(map(analysed.finding_json, findings))
 
-    return body | {"findings": await asyncio.to_thread(analyse), "analysed": True}
+    found = await asyncio.to_thread(analyse) if trace.spans else []
+    return {"traceId": trace_id.hex(), "findings": found, "analysed": is_analysed}
+
+
+async def _loss_markers(reader: Reader, trace_id: bytes, outlines: pa.Table) -> Trace:
+    markers = outlines.filter(pc.equal(outlines["name"], DROPPED_SPANS))
+    spans: list[StoredSpan] = []
+    for span_id in markers["stored_id"][:_MAX_MARKERS].to_pylist():
+        spans += await reader.spans(trace_id, span_id)
+    return Trace(trace_id, tuple(spans))
 
 
 @final

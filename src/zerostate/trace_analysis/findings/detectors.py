@@ -50,6 +50,12 @@ _POLLING_GAP_NS: Final = 50 * NS_PER_MS
 
 _SHARES_SPANS: Final = "peer.shares_spans"
 
+_COUNT: Final = re.compile(r"[0-9]{1,18}")
+"""A count as text, which is how ClickHouse stores it."""
+
+DROPPED_SPANS: Final = "zerostate.dropped_spans"
+"""The name of the span with which our library reports a loss, and of its count."""
+
 
 def find_problems(tree: SpanTree, *, is_settled: bool = True) -> list[Finding]:
     """Return the findings of a trace, by descending critical path time.
@@ -64,7 +70,8 @@ def find_problems(tree: SpanTree, *, is_settled: bool = True) -> list[Finding]:
     findings += _sequential_calls(tree, {i for loop in loops for i in loop.spans})
     if is_settled:
         findings += missing_spans(tree)
-    return sorted(findings, key=lambda finding: -finding.critical_ns)
+    # A loss comes first, because it qualifies the other findings.
+    return [*dropped_spans(tree), *sorted(findings, key=lambda each: -each.critical_ns)]
 
 
 def finding_line(
@@ -332,6 +339,26 @@ def _independent_runs(
         else:
             runs.append([index])
     return runs
+
+
+def dropped_spans(tree: SpanTree) -> Iterator[Finding]:
+    """Report the spans that an exporter has declared as lost."""
+    spans = tree.spans
+    markers = (at for at, span in enumerate(spans) if span.name == DROPPED_SPANS)
+    for group in _grouped(markers, lambda index: spans[index].service):
+        counts = (spans[index].attributes.get(DROPPED_SPANS) for index in group)
+        count = sum(int(text) for text in map(str, counts) if _COUNT.fullmatch(text))
+        service = spans[group[0]].service
+        yield Finding(
+            FindingKind.INCOMPLETE_TRACE,
+            service,
+            tree.requests.of(group[0]).operation,
+            f"Dropped spans of {service}",
+            f"The exporter dropped at least {count:,} span{'' if count == 1 else 's'} of this trace."
+            " The log of the process has the reason.",
+            tuple(group),
+            0,
+        )
 
 
 def missing_spans(tree: SpanTree) -> Iterator[Finding]:

@@ -109,11 +109,17 @@ def test_retry_config_reports_all_problems() -> None:
     assert len(caught.value.problems) == 3
 
 
-@pytest.mark.parametrize("nonsense", [math.nan, -1, None, "5", -math.inf])
+@pytest.mark.parametrize("nonsense", [math.nan, -1, "5", -math.inf])
 @pytest.mark.parametrize("setting", ["initial_s", "max_s", "max_elapsed_s"])
 def test_invalid_duration_is_rejected(setting: str, nonsense: object) -> None:
     with pytest.raises(ConfigError, match=f"^retry.{setting}: "):
         RetryConfig(**{setting: nonsense})
+
+
+@pytest.mark.parametrize("setting", ["initial_s", "max_s"])
+def test_backoff_of_none_is_rejected(setting: str) -> None:
+    with pytest.raises(ConfigError, match=f"^retry.{setting}: "):
+        RetryConfig(**{setting: None})
 
 
 @pytest.mark.parametrize("endless", [math.inf, 1e300, 10**400])

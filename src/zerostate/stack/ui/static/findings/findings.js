@@ -93,7 +93,7 @@ export function traceFindings(traceId, signal) {
         section.append(
           h("p", { class: "hint" }, "This trace is too large to analyse for findings."),
         );
-      else if (findings.length) section.append(...findingList(findings, MAX_IN_TRACE));
+      if (findings.length) section.append(...findingList(findings, MAX_IN_TRACE));
     })
     .catch((error) => {
       if (!signal.aborted)
