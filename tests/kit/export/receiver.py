@@ -166,5 +166,5 @@ def _read_request(reader) -> Request | None:
     while (header := reader.readline().strip()) != b"":
         name, _, value = header.decode("latin-1").partition(":")
         headers[name.lower()] = value.strip()
-    body = reader.read(int(headers["content-length"]))
+    body = reader.read(int(headers.get("content-length", 0)))
     return Request(line.decode().split(" ")[1], headers, body)

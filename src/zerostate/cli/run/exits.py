@@ -9,6 +9,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Final, final
 
+from zerostate.cli.run.late_stack import LateStack
 from zerostate.cli.run.messages import note, write_lines
 from zerostate.cli.run.settings import VARIABLE, RunSettings
 from zerostate.telemetry import TelemetryHandle, run_file
@@ -38,7 +39,10 @@ class Exits:
         root: RootSpan,
         isolation: AbstractContextManager[object],
         collect_metrics: Callable[[], None],
+        *,
+        late: LateStack | None,
     ) -> None:
+        self._late = late
         self._settings, self._telemetry = settings, telemetry
         self._root, self._isolation = root, isolation
         self._pid = os.getpid()
@@ -66,6 +70,8 @@ class Exits:
 
     def report_serving(self) -> None:
         self._is_serving = True
+        if self._late:
+            self._late.is_serving = True
         if self._is_main_process and self._settings.ui_url:
             note(f"traces: {self._settings.ui_url}/search")
 
@@ -152,7 +158,16 @@ class Exits:
         if self._settings.prints_tree:
             from zerostate.cli.run.printing import take_traces  # noqa: PLC0415  # rarely needed
 
-            write_lines(take_traces(Path(self._settings.span_file), trace_id))
+            url = self._late.shown_url if self._late and self._late.is_found else ""
+            lines = take_traces(Path(self._settings.span_file), trace_id)
+            if lines or not url:
+                write_lines(lines or ["zerostate: no spans were recorded"])
+            if url:
+                note(
+                    f"trace: {url}/trace/{trace_id}"
+                    if trace_id
+                    else f"traces: {url}/search"
+                )
         elif trace_id and is_flushed and self._settings.exports:
             note(f"trace: {url}/trace/{trace_id}" if url else f"trace id: {trace_id}")
             if self._is_detached and url:

@@ -5,29 +5,30 @@ the process id.
 """
 
 import argparse
-import json
 import os
 from collections.abc import Sequence
-from http import HTTPStatus
 from pathlib import Path
+from time import monotonic
 from typing import Final
 from urllib.parse import urlsplit
 
 from zerostate._base import run_files
 from zerostate._base.loopback import is_loopback
 from zerostate._base.platform.programs import replace_process
-from zerostate._base.url_credentials import credential_headers, without_credentials
+from zerostate._base.url_credentials import without_credentials
 from zerostate.cli.run import interpreter
 from zerostate.cli.run.messages import claim_stderr, note
 from zerostate.cli.run.settings import RunSettings
+from zerostate.cli.run.stack_address import (
+    ABOUT_PATH,
+    DISCOVERY_TIMEOUT_S,
+    LOOPBACK_CONNECT_TIMEOUT_S,
+    receiver_in,
+    request_headers,
+)
 from zerostate.errors import ConfigError
 
 DEFAULT_UI_URL: Final = "http://127.0.0.1:16686"
-
-DISCOVERY_TIMEOUT_S: Final = 2.0
-
-LOOPBACK_CONNECT_TIMEOUT_S: Final = 0.25
-"""Windows takes two seconds to report that nothing listens on a local port."""
 
 MAX_ABOUT_BYTES: Final = 1 << 20
 
@@ -204,7 +205,7 @@ def _choose_destination(options: argparse.Namespace) -> RunSettings:
     receiver = find_receiver(url)
     if receiver is None:
         note(f"no stack at {shown}; the trace will be printed when the program exits")
-        return RunSettings(prints_tree=True)
+        return RunSettings(prints_tree=True, awaited_url=url, searched_s=monotonic())
     # Every exporter finds the default receiver, and the variables would send the
     # program's own gRPC exporter to the HTTP port.
     if receiver != _DEFAULT_RECEIVER or _PROTOCOL in environ:
@@ -232,31 +233,18 @@ def find_receiver(ui_url: str) -> str | None:
     except (KeyError, ValueError, client.HTTPException):
         # The cause may quote the start of a password as the port.
         raise ConfigError(f"--url: {shown!r} is not an http or https URL") from None
-    token = os.environ.get("ZEROSTATE_TOKEN", "").strip()
-    headers = credential_headers(ui_url, token)
+    headers = request_headers(ui_url)
     try:
         if parts.scheme == "http" and is_loopback(host):
             connection.timeout = LOOPBACK_CONNECT_TIMEOUT_S
             connection.connect()
             connection.sock.settimeout(DISCOVERY_TIMEOUT_S)
-        connection.request("GET", f"{parts.path}/api/zs/about", headers=headers)
+        connection.request("GET", f"{parts.path}{ABOUT_PATH}", headers=headers)
         response = connection.getresponse()
-        if response.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
-            needed = "a read token; set ZEROSTATE_TOKEN"
-            if response.getheader("WWW-Authenticate", "").lower().startswith("basic"):
-                needed = "a proxy's user and password; add them to --url"
-            raise ConfigError(
-                f"the stack at {shown} requires {needed}, or pass --endpoint"
-            )
-        receiver = json.loads(response.read(MAX_ABOUT_BYTES))["otlpHttp"]
-    except (OSError, client.HTTPException, ValueError, KeyError, TypeError):
+        body = response.read(MAX_ABOUT_BYTES)
+    except (OSError, client.HTTPException, ValueError):
         return None
     finally:
         connection.close()
-    if not receiver:
-        raise ConfigError(
-            f"the stack at {shown} has no OTLP/HTTP receiver; pass --endpoint"
-        )
-    # The stack does not know its externally visible host name.
-    reported = urlsplit(str(receiver))
-    return f"{reported.scheme}://{f'[{host}]' if ':' in host else host}:{reported.port}"
+    challenge = response.getheader("WWW-Authenticate", "")
+    return receiver_in(ui_url, response.status, challenge, body)

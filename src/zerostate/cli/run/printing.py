@@ -32,9 +32,7 @@ def take_traces(span_file: Path, root_trace_id: str) -> list[str]:
     finally:
         shutil.rmtree(span_file.parent, ignore_errors=True)
     chosen = sorted(traces, key=root_trace_id.__eq__)[-MAX_TRACES:]
-    if not traces:
-        lines.append("zerostate: no spans were recorded")
-    elif len(chosen) < len(traces):
+    if len(chosen) < len(traces):
         lines.append(f"zerostate: the latest {len(chosen)} of {len(traces):,} traces")
     for trace_id in chosen:
         trace = parse_trace({"result": {"resourceSpans": traces[trace_id]}}, trace_id)

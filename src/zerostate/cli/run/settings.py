@@ -19,6 +19,8 @@ class RunSettings(NamedTuple):
         exports: False if the file of ``--output`` is the only destination.
         resumed: The root span that the process had before it called ``exec``.
         jobs: The module and the function of each ``--job``.
+        awaited_url: The web UI of a stack that did not respond, with its credentials.
+        searched_s: The monotonic time at which it did not.
     """
 
     ui_url: str = ""
@@ -29,6 +31,8 @@ class RunSettings(NamedTuple):
     exports: bool = True
     resumed: Sequence[int] = ()
     jobs: Sequence[Sequence[str]] = ()
+    awaited_url: str = ""
+    searched_s: float = 0.0
 
     @classmethod
     def load(cls) -> "RunSettings | None":

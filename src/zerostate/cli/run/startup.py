@@ -11,6 +11,7 @@ from typing import Final
 
 import zerostate._base.control_characters  # noqa: F401  # `note` imports it outside the isolation
 from zerostate.cli.run.exits import Exits
+from zerostate.cli.run.late_stack import LateStack, TreeTarget
 from zerostate.cli.run.messages import disclaim_anonymous_pipe, note
 from zerostate.cli.run.settings import VARIABLE, RunSettings
 from zerostate.errors import ConfigError
@@ -49,7 +50,7 @@ from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.runtime.private_frames import Role
 from zerostate.telemetry.serving.untraced import WATCH
 from zerostate.telemetry.serving.web_servers import trace_web_servers
-from zerostate.telemetry.settings.destinations import SUBSTITUTES
+from zerostate.telemetry.settings.destinations import AWAITED, SUBSTITUTES
 from zerostate.telemetry.settings.resource import PACKAGE, REPOSITORY
 
 MAX_SPAN_FILE_BYTES: Final = 32 << 20
@@ -68,13 +69,8 @@ def start(isolation: AbstractContextManager[object]) -> None:
     _ISOLATION.append(isolation)
     if settings.is_child:
         disclaim_anonymous_pipe()
+    _describe_resource(program)
     environ = os.environ
-    if not environ.get("OTEL_SERVICE_NAME") and "service.name=" not in environ.get(
-        "OTEL_RESOURCE_ATTRIBUTES", ""
-    ):
-        environ["OTEL_SERVICE_NAME"] = service_name(program, sys.argv[0])
-    REPOSITORY.update(revision_attributes(sys.argv[0]))
-    _describe_package(program)
     if settings.prints_tree and not settings.span_file:
         import tempfile  # noqa: PLC0415  # slow to import
 
@@ -86,13 +82,15 @@ def start(isolation: AbstractContextManager[object]) -> None:
     settings._replace(is_child=True, resumed=()).save()
     guard = functools.partial(_loading, isolation)
     is_exported = settings.exports and not settings.prints_tree
+    late = LateStack(settings) if settings.awaited_url else None
+    may_be_exported = is_exported or late is not None
     with guard():
         threads.block_signals_in_our_threads()
         exit_hooks.is_exit_intercepted = True
-        telemetry = _init_tracer(settings)
-        collect_metrics = start_other_signals(telemetry, is_exported=is_exported)
+        telemetry = _init_tracer(settings, late)
+        collect_metrics = start_other_signals(telemetry, is_exported=may_be_exported)
         root = RootSpan(telemetry.provider)
-        exits = Exits(settings, telemetry, root, isolation, collect_metrics)
+        exits = Exits(settings, telemetry, root, isolation, collect_metrics, late=late)
         if not telemetry.is_enabled:
             return
         recognise(Role.CALLER)  # reports a release that lacks these functions
@@ -112,7 +110,7 @@ def start(isolation: AbstractContextManager[object]) -> None:
         if run_file.VARIABLE in environ:
             unittest_spans.trace_unittest()
         _enter_root_span(root, program, settings, exits)
-        if is_exported and run_file.VARIABLE not in environ:
+        if may_be_exported and run_file.VARIABLE not in environ:
             root.limit_spans(lambda: telemetry.stats().started)
         own_providers.when_spans_are_observed(exits.detach_root_span)
         own_providers.allow_own_providers(telemetry, note, is_exported=is_exported)
@@ -184,7 +182,13 @@ def _watch_for_untraced_work(
     return watch
 
 
-def _describe_package(program: Program) -> None:
+def _describe_resource(program: Program) -> None:
+    environ = os.environ
+    if not environ.get("OTEL_SERVICE_NAME") and "service.name=" not in environ.get(
+        "OTEL_RESOURCE_ATTRIBUTES", ""
+    ):
+        environ["OTEL_SERVICE_NAME"] = service_name(program, sys.argv[0])
+    REPOSITORY.update(revision_attributes(sys.argv[0]))
     if package := find_launched_package(program, sys.argv[0]):
         LAUNCHED.append(f"{package}{os.sep}" if package.is_dir() else str(package))
         if version := package_version(package):
@@ -205,18 +209,21 @@ def _loading(isolation: AbstractContextManager[object]) -> Iterator[None]:
             os.environ[VARIABLE] = value
 
 
-def _init_tracer(settings: RunSettings) -> TelemetryHandle:
+def _init_tracer(settings: RunSettings, late: LateStack | None) -> TelemetryHandle:
     if settings.prints_tree:
         target = FileTarget(
             path=settings.span_file, max_bytes=MAX_SPAN_FILE_BYTES, max_files=2
         )
-        SUBSTITUTES[:] = [DestinationConfig(name="tree", target=target)]
+        tree = TreeTarget(target, late.replaces_tree) if late else target
+        SUBSTITUTES[:] = [DestinationConfig(name="tree", target=tree)]
+    AWAITED[:] = [late.receiver] if late else []
     logger = logging.getLogger("zerostate.run")
     logger.addFilter(_divert)
     logger.setLevel(logging.DEBUG if _is_debugging() else logging.WARNING)
     return init_tracer(
         TelemetryConfig(
-            destinations=tuple(SUBSTITUTES) or None,
+            destinations=None if late else tuple(SUBSTITUTES) or None,
+            protocol="http/protobuf" if late else None,
             exports=settings.exports,
             logger=logger,
         )

@@ -8,6 +8,7 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import ConfigError
+from zerostate.telemetry.export.awaited import SEARCH_INTERVAL_S, AwaitedTarget
 from zerostate.telemetry.export.batch import (
     Batch,
     ExportSuccess,
@@ -96,7 +97,11 @@ class DeliveryWorker:
         self._max_batch_spans = max_batch_spans
         url = getattr(config.target, "url", "")  # a file or custom target has none
         self._url_suffix = f" at {url.partition('?')[0]}" if url else ""
-        self._transport: Transport | None = config.target.open()
+        target = config.target
+        self._awaited = target.receiver if isinstance(target, AwaitedTarget) else None
+        self._transport = None if self._awaited else target.open()
+        if awaited := self._awaited:
+            account.is_awaited = lambda: not awaited.url
         self._overflow = OverflowHandler(config, account, self._limited_log)
         self._outage = Outage()
         self._reset()
@@ -220,13 +225,15 @@ class DeliveryWorker:
         batch = self._next_batch()
         if batch is None:
             return self._idle()
+        if self._awaited and not self._awaited.search():
+            return self._pause(
+                SEARCH_INTERVAL_S, is_last=self._drain_until_ns is not None
+            )
         wait_s = self._wait_s()
         if wait_s > 0:
             until_ns = self._drain_until_ns
-            if until_ns is not None and self._not_before_ns >= until_ns:
-                self.abandon()
-                return 0
-            return wait_s
+            is_last = until_ns is not None and self._not_before_ns >= until_ns
+            return self._pause(wait_s, is_last=is_last)
         self._is_backoff_skipped = False
         with self._lock:
             if self.is_stopped:
@@ -243,6 +250,13 @@ class DeliveryWorker:
         # An aborted attempt fails with an error that is not its cause.
         if isinstance(outcome, ExportSuccess) or not is_abandoned:
             self._settle(batch, outcome)
+        return 0
+
+    def _pause(self, wait_s: float, *, is_last: bool) -> float:
+        """Return `wait_s`, or give up if no attempt can follow before the shutdown."""
+        if not is_last:
+            return wait_s
+        self.abandon()
         return 0
 
     def _next_batch(self) -> Batch | None:
@@ -451,7 +465,7 @@ class DeliveryWorker:
         return self._is_past(mark)
 
     def _is_past(self, mark: int) -> bool:
-        return self.is_stopped or self._settled >= mark
+        return self.is_stopped or self._settled >= mark or self._account.is_awaited()
 
     def drain(self, until_ns: int) -> int:
         """Send the batches in memory by the monotonic deadline `until_ns`, then stop.

@@ -32,6 +32,8 @@ class DestinationStats:
         self.server = server
         self.duration_s: Callable[[float, str], None] | None = None
         """Callback that receives the duration and ``error.type`` of each export call."""
+        self.is_awaited: Callable[[], bool] = lambda: False
+        """Whether the receiver may never start, so that its drops are no fault."""
         self.is_closed = False
         """Whether queued spans count as dropped. Guarded by the ledger's lock."""
         self._clear()
@@ -160,10 +162,12 @@ class DestinationStats:
 
         The caller must hold the ledger's lock.
         """
-        return self._spooled + self._own_dropped().total()
+        return 0 if self.is_awaited() else self._spooled + self._own_dropped().total()
 
     def all_dropped(self) -> Counter[str]:
         """Return drops by reason. The caller must hold the ledger's lock."""
+        if self.is_awaited():
+            return Counter()
         return self._own_dropped() + self._recovered_dropped
 
     def _own_dropped(self) -> Counter[str]:

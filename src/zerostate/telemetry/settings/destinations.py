@@ -15,6 +15,7 @@ from zerostate.telemetry.export import (
     SpoolConfig,
     TlsConfig,
 )
+from zerostate.telemetry.export.awaited import AwaitedReceiver, AwaitedTarget
 from zerostate.telemetry.export.batch import Target
 from zerostate.telemetry.export.destination import DEFAULT_MAX_REQUEST_BYTES
 from zerostate.telemetry.export.proxy import GRPC, find_proxy
@@ -30,6 +31,9 @@ SUBSTITUTES: Final[list[DestinationConfig]] = []
 It replaces the default receiver, but not one that the program has chosen.
 """
 
+AWAITED: Final[list[AwaitedReceiver]] = []
+"""The stack for which ``zerostate run`` waits meanwhile. It becomes the default receiver."""
+
 
 def destinations(config: EffectiveConfig) -> tuple[DestinationConfig, ...]:
     """Return the configured destinations; empty if OTEL_TRACES_EXPORTER is "none".
@@ -39,17 +43,21 @@ def destinations(config: EffectiveConfig) -> tuple[DestinationConfig, ...]:
     """
     if config.destinations is None:
         used_names = {destination.name for destination in config.more_destinations}
-        is_default = config.traces_url == DEFAULT_HTTP_ENDPOINT + TRACES_PATH
+        is_replaced = _has_default_url(config) and SUBSTITUTES and not AWAITED
         main = tuple(
             _destination(name, config, used_names)
             for name in config.exporters
-            if not (name == "otlp" and is_default and SUBSTITUTES)
+            if not (name == "otlp" and is_replaced)
         )
         return (*main, *config.more_destinations, *SUBSTITUTES)
     configured = (*config.destinations, *config.more_destinations)
     if not configured:
         raise ConfigError("destinations: must not be empty")
     return (*configured, *(each for each in SUBSTITUTES if each not in configured))
+
+
+def _has_default_url(config: EffectiveConfig) -> bool:
+    return config.traces_url == DEFAULT_HTTP_ENDPOINT + TRACES_PATH
 
 
 def logs_destination(config: EffectiveConfig) -> DestinationConfig:
@@ -93,6 +101,13 @@ def metrics_destination(config: EffectiveConfig) -> DestinationConfig | None:
 
 
 def _for_signal(target: Target, signal: str = "logs") -> Target | None:
+    if isinstance(target, AwaitedTarget):
+        template = _for_signal(target.template, signal)
+        return (
+            replace(target, template=template)
+            if isinstance(template, HttpTarget)
+            else None
+        )
     if isinstance(target, HttpTarget):
         if not target.url.endswith(TRACES_PATH):
             return None
@@ -171,13 +186,16 @@ def _target(config: EffectiveConfig) -> Target:
             tls=tls,
             is_insecure=config.is_insecure,
         )
-    return HttpTarget(
+    target = HttpTarget(
         url=url,
         headers=headers,
         compression=compression,
         tls=tls,
         is_json=config.protocol == "http/json",
     )
+    if AWAITED and _has_default_url(config):
+        return AwaitedTarget(target, AWAITED[0])
+    return target
 
 
 def _extract_credentials(
