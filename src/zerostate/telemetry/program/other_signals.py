@@ -13,7 +13,7 @@ from zerostate.telemetry.program.process_metrics import (
     process_metrics,
 )
 from zerostate.telemetry.recorder import RecorderProvider
-from zerostate.telemetry.settings.destinations import metrics_destination
+from zerostate.telemetry.settings.destinations import AWAITED, metrics_destination
 from zerostate.telemetry.tracer import TelemetryHandle
 
 
@@ -38,7 +38,7 @@ def start_other_signals(
     if is_off or not isinstance(recorder, RecorderProvider):
         return lambda: None
     has_settings = any(n.startswith("OTEL_EXPORTER_OTLP_METRICS_") for n in environ)
-    if exporter != "otlp" or (has_settings and is_exported):
+    if exporter != "otlp" or (has_settings and is_exported and not AWAITED):
         try:
             _start_sdk_exporter(recorder, exporter)
         except Exception as error:  # noqa: BLE001  # third-party code; the program must still run
