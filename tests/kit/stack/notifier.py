@@ -28,7 +28,7 @@ class Notifier:
     def __init__(self, store, directory, post):
         self.store, self.directory, self.clock = store, directory, Clock()
         self.messages, self.is_up, self.post = [], True, post or self._post
-        self.storage_problem = ""
+        self.storage_problem = self.export_problem = ""
 
     async def _post(self, _url, content):
         if not self.is_up:
@@ -70,6 +70,7 @@ class Notifier:
             silences=silences,
             storage_problem=lambda: self.storage_problem,
             evaluation_problem=self.analyses.evaluator.outage,
+            export_problem=lambda: self.export_problem,
         )
 
     def restart(self):

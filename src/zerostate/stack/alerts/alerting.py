@@ -24,6 +24,7 @@ from zerostate.stack.alerts.measurement import Measurement
 from zerostate.stack.alerts.news import RECENT_NS, Check, without_text
 from zerostate.stack.alerts.notifications import (
     EVALUATION,
+    EXPORT,
     INCIDENT,
     STORAGE,
     Notification,
@@ -32,6 +33,7 @@ from zerostate.stack.alerts.notifications import (
 from zerostate.stack.alerts.orphans import orphaned_alerts, orphaned_notifications
 from zerostate.stack.alerts.own_alerts import (
     evaluation_summary,
+    export_summary,
     own_alerts,
     storage_summary,
 )
@@ -100,6 +102,7 @@ class Alerting:
         silences: Silences | None = None,
         storage_problem: Callable[[], str] = str,
         evaluation_problem: Callable[[], str] = str,
+        export_problem: Callable[[], str] = str,
     ) -> None:
         """Restore the alert state from `directory`. Notifications link to `page_url`.
 
@@ -114,6 +117,7 @@ class Alerting:
         self._clock = clock or SystemClock()
         self._directory = directory
         self._evaluation_problem = evaluation_problem
+        self._export_problem = export_problem
         self.availability: Final = Availability(self._clock, storage_problem)
         self.sender: Final = Sender(
             self.state_store,
@@ -206,6 +210,7 @@ class Alerting:
     async def _check_stack(self) -> None:
         storage = storage_summary(self.availability.problem, self._directory)
         await self._check_own(STORAGE, storage)
+        await self._check_own(EXPORT, export_summary(self._export_problem()))
         # A store that fails also stops the evaluation, and one notification suffices.
         alerts = self.state_store.alerts.get(STORAGE, {}).values()
         if not any(each.is_active for each in alerts):
@@ -276,7 +281,7 @@ class Alerting:
         return sum(
             alert.state is State.FIRING
             for rule_id, alerts in list(self.state_store.alerts.items())
-            if rule_id not in (INCIDENT, STORAGE, EVALUATION)
+            if rule_id not in (INCIDENT, STORAGE, EVALUATION, EXPORT)
             for alert in alerts.values()
         )
 
@@ -422,6 +427,7 @@ class Alerting:
         known = {
             STORAGE,
             EVALUATION,
+            EXPORT,
             *(rule.id for _, rule in self.watched.rules.rules()),
         }
         known |= {name for name in TOPICS if TOPICS[name] in self.watched.rules.notify}

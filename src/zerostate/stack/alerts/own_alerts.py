@@ -1,4 +1,4 @@
-"""The alerts that the stack itself cannot store spans, or cannot evaluate them."""
+"""The alerts that the stack itself cannot store, evaluate or forward telemetry."""
 
 import os
 import socket
@@ -61,6 +61,10 @@ def storage_summary(problem: str, directory: Path) -> str:
         f"The stack cannot store spans, so it cannot report faults of your services: "
         f"{problem}."
     )
+
+
+def export_summary(problem: str) -> str:
+    return problem and f"The stack does not forward all telemetry: {problem}."
 
 
 def evaluation_summary(problem: str) -> str:

@@ -26,6 +26,7 @@ from zerostate.stack.api.native.trace_import import ImportApi
 from zerostate.stack.api.prometheus.self_metrics import SelfMetrics
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.app.deletion_steps import deletion_service
+from zerostate.stack.app.exporter_health import exporter_warnings
 from zerostate.stack.app.own_metrics import own_metric_lines
 from zerostate.stack.app.receivers import Receivers
 from zerostate.stack.app.stored_analyses import StoredAnalyses
@@ -200,6 +201,7 @@ class Components:
             self.write_path.running,
             analyses=self._analyses,
             overload=self._overload,
+            exporter_warnings=self._exporter_warnings,
         )
 
     def background_work(self) -> list[Callable[[], Coroutine[object, object, None]]]:
@@ -220,6 +222,9 @@ class Components:
         await self._upkeep.save()
         await asyncio.to_thread(self._derived.close)
         self._alerting.close()
+
+    def _exporter_warnings(self) -> dict[str, str]:
+        return exporter_warnings(self.write_path.pipelines)
 
     def _connect_overload(self) -> Overload:
         overload = Overload(
@@ -244,6 +249,7 @@ class Components:
             silences=self._silences,
             storage_problem=self.write_path.problem,
             evaluation_problem=self._analyses.evaluator.outage,
+            export_problem=lambda: "; ".join(self._exporter_warnings().values()),
         )
 
     def _create_prometheus_api(self) -> PrometheusApi:

@@ -15,6 +15,7 @@ from zerostate.stack.api.prometheus.self_metrics import SelfMetrics, metric_stor
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.app.background_health import background_lines, background_warnings
 from zerostate.stack.app.components import WritePath
+from zerostate.stack.app.exporter_health import exporter_warnings
 from zerostate.stack.collector import health_route, readiness_route
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.pipelines import Configuration
@@ -100,7 +101,11 @@ class ReceivingComponents:
         """Do nothing, because only the store and the pipelines have state."""
 
     def _warnings(self) -> dict[str, str]:
-        return self._overload.warnings() | background_warnings(None)
+        return (
+            self._overload.warnings()
+            | background_warnings(None)
+            | exporter_warnings(self.write_path.pipelines)
+        )
 
     def _metric_lines(self, *, is_open: bool) -> Iterator[str]:
         yield from self._metrics.lines(is_open=is_open)

@@ -48,6 +48,7 @@ def ui_app(
     *,
     analyses: Analyses | None = None,
     overload: Overload | None = None,
+    exporter_warnings: Callable[[], dict[str, str]] = dict,
 ) -> ASGIApp:
     running = RunningSpans() if running is None else running
     reader = with_logged_exceptions(store.reader, store.logs)
@@ -68,6 +69,7 @@ def ui_app(
                     warnings()
                     | (overload.warnings() if overload else {})
                     | background_warnings(alerts.alerting if alerts else None)
+                    | exporter_warnings()
                     | (service_warnings(alerts) if alerts else {})
                     | (health_warnings(analyses.evaluator) if analyses else {})
                 ),

@@ -7,6 +7,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Final, final
 
+from zerostate.clock import Clock, SystemClock
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.pipelines.dropped_spans import SAMPLED_OUT, DroppedSpans
 from zerostate.stack.pipelines.log_batch import Batch
@@ -161,11 +162,18 @@ class ExporterStats:
         queued: Spans waiting to be sent.
         dropped: Spans lost, by reason.
         refused: Spans rejected with a retryable error.
+        dropped_ns: The monotonic time of the last loss, by reason.
     """
 
     def __init__(
-        self, id_: str, dropped_spans: DroppedSpans, signal: PipelineSignal = "traces"
+        self,
+        id_: str,
+        dropped_spans: DroppedSpans,
+        signal: PipelineSignal = "traces",
+        clock: Clock | None = None,
     ) -> None:
+        self.clock: Final = clock or SystemClock()
+        self.dropped_ns: Final[dict[str, int]] = {}
         self.signal: Final = signal
         self.id: Final = id_
         self.sent = 0
@@ -177,8 +185,12 @@ class ExporterStats:
         self._dropped_spans = dropped_spans
 
     def lose(self, reason: str, spans: Batch) -> None:
-        self.dropped[reason] += len(spans)
+        self.count_lost(reason, len(spans))
         self._dropped_spans.note(self.id, reason, spans)
+
+    def count_lost(self, reason: str, count: int) -> None:
+        self.dropped[reason] += count
+        self.dropped_ns[reason] = self.clock.monotonic_ns()
 
 
 def _current() -> _RequestCounts | None:

@@ -77,6 +77,23 @@ def test_full_disk_sends_one_notification_despite_relief_and_restart(tmp_path):
     _run(tmp_path, _rule("< 1"), scenario)
 
 
+def test_exporter_that_drops_data_is_notified_and_resolved(tmp_path):
+    async def scenario(stack):
+        stack.export_problem = "the exporter vendor drops spans (queue_full)"
+        await _run_for(stack, 5)
+        [alert] = stack.alerts()
+        assert stack.export_problem in alert["annotations"]["summary"]
+        assert stack.alerting.firing_count() == 0
+        stack.export_problem = ""
+        await _run_for(stack, 6)
+        assert _received(stack) == [
+            ("firing", "ZeroStateExportFailing"),
+            ("resolved", "ZeroStateExportFailing"),
+        ]
+
+    _run(tmp_path, _QUIET, scenario)
+
+
 def test_alert_of_a_full_disk_needs_no_further_space(tmp_path):
     def sizes():
         return {each.name: each.stat().st_size for each in tmp_path.glob("alerts.db*")}

@@ -31,7 +31,7 @@ class MergingExporter:
         merged, lost = await asyncio.to_thread(merge_points, batch)
         await self._exporter.consume(merged)
         if lost:
-            self._account.dropped[DUPLICATE] += lost
+            self._account.count_lost(DUPLICATE, lost)
 
 
 def merge_points(batch: MetricBatch) -> tuple[MetricBatch, int]:

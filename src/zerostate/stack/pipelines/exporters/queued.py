@@ -73,7 +73,7 @@ class _Outcomes:
         rejected = min(max(rejected, 0), count)
         self._account.sent += count - rejected
         if rejected:
-            self._account.dropped[REJECTED] += rejected
+            self._account.count_lost(REJECTED, rejected)
             self.report(
                 f"the destination rejects {self._items}: {reason or 'no reason given'}"
             )
