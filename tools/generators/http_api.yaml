@@ -103,6 +103,8 @@ parameters:
   kind: span kind, such as `server`
   kinds: kinds of gaps, separated by commas; all by default
   pageToken: "`nextPageToken` of the previous response"
+  arrivedAfter: "`position` of an earlier response, to get the records that have arrived since, whatever their timestamps; 0 asks for the first `position`, which ClickHouse does not have"
+  arrivedUntil: "`position` of the first page, to exclude later arrivals from the next pages"
   limit@logs: page size; 100 by default, at most 1,000
   limit@tasks: page size in traces, and limit on the tasks of jobs; 50 by default, at most 200
   excludeJobs: "`true` omits the traces of the jobs in `/api/zs/jobs`"
@@ -150,6 +152,7 @@ parameters:
 
 # Fields of the types in the stack's `*schemas.py` modules, as `field` or `Type.field`.
 fields:
+  Logs.position: the end of the searched records in the order of arrival; only with `arrivedAfter`
   jobSummary: where the time of the trace's first job went
   Incident.outcome: "what `failedRequests` and each operation's `failed` count: `failed`, `rejected`, or `failed or rejected`"
   jobTasks: number of that job's tasks
@@ -458,7 +461,7 @@ sections:
       query: start end since q
     /api/zs/logs:
       summary: Matching `logs` as OTLP JSON records; paginated.
-      query: start end since service environment words exclude logger severity attributes traceId spanId order limit@logs pageToken
+      query: start end since service environment words exclude logger severity attributes traceId spanId order arrivedAfter arrivedUntil limit@logs pageToken
       returns: Logs
     /api/zs/logs/volume:
       returns: LogVolume

@@ -6,7 +6,7 @@ import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Final, final
+from typing import Final, NamedTuple, final
 
 from zerostate.cli.failures import EXIT_OK
 from zerostate.cli.output import print_json, print_lines, print_notes
@@ -18,16 +18,25 @@ from zerostate.stack.api.native.schemas import Logs
 Records = Sequence[Mapping[str, object]]
 
 LATENESS_S: Final = 30
-"""Maximum delay between a record's timestamp and its arrival; SDKs export every 1 to 5 s."""
+"""Maximum delay of a record for `ByTimestamp`; SDKs export every 1 to 5 s."""
 
 MAX_POLLED: Final = 10_000
-"""Maximum number of records per poll."""
+"""Maximum number of records per poll of `ByTimestamp`."""
 
 _PAGE_SIZE: Final = 1_000
 _POLL_INTERVAL_S: Final = 1.0
+_MAX_PAUSE_S: Final = 30.0
 
 _IDLE_RATIO: Final = 4
 """Ratio of the pause to the duration of a poll, which bounds the load on the stack."""
+
+
+class Poll(NamedTuple):
+    records: Records
+    """Newest first."""
+    is_cut: bool
+    """Whether some new records are missing, because of a limit or a timeout."""
+    has_more: bool = False
 
 
 @final
@@ -51,43 +60,89 @@ class SeenRecords:
         return fresh
 
 
+@final
+class ByArrival:
+    """The records that the store has received since its last `position`."""
+
+    def __init__(self, position: str) -> None:
+        self._cursor = {"arrivedAfter": position}
+
+    async def poll(self, query: QueryClient, filters: Mapping[str, str]) -> Poll:
+        params = {
+            **filters,
+            **self._cursor,
+            "order": "oldest",
+            "limit": str(_PAGE_SIZE),
+        }
+        page = await _page(query, params)
+        if token := page.get("nextPageToken"):
+            self._cursor |= {"arrivedUntil": page["position"], "pageToken": token}
+        else:
+            self._cursor = {"arrivedAfter": page["position"]}
+        return Poll(page["logs"][::-1], bool(page.get("partial")), has_more=bool(token))
+
+
+@final
+class ByTimestamp:
+    """The new records with recent timestamps, for ClickHouse, which has no order of arrival."""
+
+    def __init__(self) -> None:
+        self._polled_s = time.time()
+        self.seen = SeenRecords()
+
+    async def poll(self, query: QueryClient, filters: Mapping[str, str]) -> Poll:
+        start = datetime.fromtimestamp(self._polled_s - LATENESS_S, UTC)
+        self._polled_s = time.time()
+        window, last = await _pages(query, {**filters, "start": start.isoformat()})
+        is_partial = bool(last.get("partial"))
+        records = self.seen.fresh(window, is_complete=not is_partial)
+        return Poll(records, is_partial or len(records) >= MAX_POLLED)
+
+
 async def follow_logs(params: Mapping[str, str], *, url: str, as_json: bool) -> int:
     """Print the newest records and then new ones, until interrupted or stdout is closed."""
-    has_warned = False
+    filters = {name: text for name, text in params.items() if name != "since"}
     async with open_query(url) as query:
-        previous_s = time.time()
-        earlier, _ = await _poll(query, params, previous_s - LATENESS_S)
-        records: Records = (await _page(query, params))["logs"]
-        seen = SeenRecords(earlier, records)
-        while _print(records, as_json=as_json):
-            busy_s = time.time() - previous_s
-            await asyncio.sleep(
-                max(_POLL_INTERVAL_S, min(_IDLE_RATIO * busy_s, LATENESS_S))
-            )
-            start_s, previous_s = previous_s - LATENESS_S, time.time()
-            window, is_partial = await _poll(query, params, start_s)
-            records = seen.fresh(window, is_complete=not is_partial)
-            if (is_partial or len(records) >= MAX_POLLED) and not has_warned:
-                has_warned = True
+        newest, source = await _start(query, params, filters)
+        poll, busy_s = Poll(newest, is_cut=False), 0.0
+        while _print(poll.records, as_json=as_json):
+            if not poll.has_more:
+                pause_s = min(_IDLE_RATIO * busy_s, _MAX_PAUSE_S)
+                await asyncio.sleep(max(_POLL_INTERVAL_S, pause_s))
+            started_s, was_cut = time.monotonic(), poll.is_cut
+            poll = await source.poll(query, filters)
+            busy_s = time.monotonic() - started_s
+            if poll.is_cut and not was_cut:
                 print_notes(["too many new log records to show all: add filters"])
     return EXIT_OK
 
 
-async def _poll(
-    query: QueryClient, params: Mapping[str, str], start_s: float
-) -> tuple[Records, bool]:
-    """Return the records since `start_s`, newest first, and whether the search timed out."""
-    window = {name: text for name, text in params.items() if name != "since"}
-    window["start"] = datetime.fromtimestamp(start_s, UTC).isoformat()
-    window["limit"] = str(_PAGE_SIZE)
+async def _start(
+    query: QueryClient, params: Mapping[str, str], filters: Mapping[str, str]
+) -> tuple[Records, ByArrival | ByTimestamp]:
+    """Return the newest records, and the source of those that follow them."""
+    first = await _page(query, {**params, "arrivedAfter": "0"})
+    if "position" in first:
+        return first["logs"], ByArrival(first["position"])
+    source = ByTimestamp()
+    earlier = (await source.poll(query, filters)).records
+    # Again, so that no record falls between the page and the first poll.
+    records = (await _page(query, params))["logs"]
+    source.seen = SeenRecords(earlier, records)
+    return records, source
+
+
+async def _pages(query: QueryClient, params: Mapping[str, str]) -> tuple[Records, Logs]:
+    """Return up to `MAX_POLLED` records, newest first, and the last page."""
+    params = {**params, "limit": str(_PAGE_SIZE)}
     records: list[Mapping[str, object]] = []
     while True:
-        page = await _page(query, window)
+        page = await _page(query, params)
         records += page["logs"]
-        is_partial = bool(page.get("partial"))
-        if is_partial or "nextPageToken" not in page or len(records) >= MAX_POLLED:
-            return records, is_partial
-        window["pageToken"] = page["nextPageToken"]
+        is_last = page.get("partial") or len(records) >= MAX_POLLED
+        if is_last or "nextPageToken" not in page:
+            return records, page
+        params["pageToken"] = page["nextPageToken"]
 
 
 async def _page(query: QueryClient, params: Mapping[str, str]) -> Logs:

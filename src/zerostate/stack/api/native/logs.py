@@ -86,8 +86,16 @@ class LogsApi:
         return [Route(path, v3_errors(handler)) for path, handler in endpoints.items()]
 
     async def _search(self, request: Request) -> Response:
-        query = await self._query(request.query_params)
+        params = request.query_params
+        query = _with_arrival(await self._query(params), params)
         page = await self._logs.find(query)
+        if get_param(params, "arrivedAfter") is None:
+            page = replace(page, position=None)
+        elif page.position is None and (query.arrived_after or query.arrived_until):
+            raise InvalidQueryError(
+                "this store does not know the order of arrival; omit 'arrivedAfter' and "
+                "'arrivedUntil'"
+            )
         return await build_in_thread(partial(_page_response, page))
 
     async def _context(self, request: Request) -> Response:
@@ -177,6 +185,21 @@ def log_query(params: QueryParams, now_ns: int) -> LogQuery:
     return replace(query, start_ns=start_ns, end_ns=end_ns)
 
 
+def _with_arrival(query: LogQuery, params: QueryParams) -> LogQuery:
+    """Add the positions. After one, a search covers all time unless it has a time range."""
+    after, until = (
+        get_param(params, name) for name in ("arrivedAfter", "arrivedUntil")
+    )
+    query = replace(
+        query,
+        arrived_after=parse_int(*after, 0, END_OF_TIME_NS) if after else 0,
+        arrived_until=parse_int(*until, 1, END_OF_TIME_NS) if until else None,
+    )
+    if query.arrived_after and not any(map(params.get, _TIMES)):
+        return replace(query, start_ns=0, end_ns=END_OF_TIME_NS)
+    return query
+
+
 def _severity(name: str, text: str) -> int:
     if text.isdigit():
         return parse_int(name, text, 0, len(SEVERITY_NUMBERS))
@@ -251,6 +274,8 @@ def _page_response(page: LogPage) -> Response:
         content["nextPageToken"] = f"{time_ns}-{count}"
     if page.is_partial:
         content["partial"] = True
+    if page.position is not None:
+        content["position"] = str(page.position)
     return lazy_response({**content, "logs": map(log_json, page.logs)})
 
 

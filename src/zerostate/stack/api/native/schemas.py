@@ -158,6 +158,7 @@ class Links(TypedDict):
 
 class Logs(Paginated):
     logs: list[Annotated[dict[str, object], Log]]
+    position: NotRequired[str]
 
 
 class SurroundingLogs(TypedDict):

@@ -63,6 +63,8 @@ class LogQuery:
         end_ns: The end of the time range, inclusive.
         limit: The maximum number of records, at least 1.
         after: The pagination cursor from `LogPage.after`.
+        arrived_after: A `LogPage.position`, or 0; only records that arrived later match.
+        arrived_until: Likewise, for records that had arrived by then; None for now.
         oldest_first: Sort in ascending time order instead of newest first.
         timeout_s: The timeout, after which a partial result is returned.
     """
@@ -83,6 +85,8 @@ class LogQuery:
     end_ns: int = END_OF_TIME_NS
     limit: int = DEFAULT_SEARCH_TRACES
     after: tuple[int, int] | None = None
+    arrived_after: int = 0
+    arrived_until: int | None = None
     oldest_first: bool = False
     timeout_s: float = DEFAULT_TIMEOUT_S
 
@@ -108,11 +112,14 @@ class LogPage:
             timestamp and the number of records already returned with that timestamp.
         is_partial: The query timed out. Records may be missing, including ones that
             sort before those returned.
+        position: The end of the searched records in the order of arrival. None if the
+            store does not know that order, and ignores the conditions on it.
     """
 
     logs: tuple[StoredLog, ...]
     after: tuple[int, int] | None = None
     is_partial: bool = False
+    position: int | None = field(default=None, compare=False)
 
 
 LogVolume: TypeAlias = dict[int, dict[int, int]]

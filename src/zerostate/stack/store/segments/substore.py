@@ -132,6 +132,17 @@ class Substore:
         default: _Result,
     ) -> _Result:
         """Run `query` in a worker thread; return `default` if the store does not exist."""
+        return await self.run_query_at_position(
+            snapshot, lambda taken, _position: query(taken), default
+        )
+
+    async def run_query_at_position(
+        self,
+        snapshot: Callable[[Engine, tuple[Segment, ...]], _Snapshot],
+        query: Callable[[_Snapshot, int], _Result],
+        default: _Result,
+    ) -> _Result:
+        """Like `run_query`; see `SegmentQueryRunner.run_at_position`."""
         self._require_open()
         store = self._store
         if store is None:
@@ -142,4 +153,4 @@ class Substore:
             store.closing,
             partial(snapshot, store.engine),
         )
-        return await run_in_thread(self._threads, lambda: runner.run(query))
+        return await run_in_thread(self._threads, lambda: runner.run_at_position(query))

@@ -38,20 +38,26 @@ class SegmentQueryRunner(Generic[_Snapshot]):
         self._make_snapshot = make_snapshot
 
     def run(self, query: Callable[[_Snapshot], _Result]) -> _Result:
+        return self.run_at_position(lambda snapshot, _position: query(snapshot))
+
+    def run_at_position(self, query: Callable[[_Snapshot, int], _Result]) -> _Result:
+        """Also pass the position after the snapshot's last record, in the order of arrival."""
         if self._closing.is_set():
             raise StoreUnavailableError("the store is closed")
         while True:
             with self._segment_set.pin() as version:
-                in_memory = [
-                    part
-                    for memtable in version.memtables
-                    for part in read_once(memtable, Memtable.segments)
-                ]
+                in_memory: list[Segment] = []
+                position = 0
+                for memtable in version.memtables:
+                    parts = read_once(memtable, Memtable.segments)
+                    in_memory += parts
+                    count = sum(part.span_count for part in parts)
+                    position = memtable.first_position + count
                 # In order of arrival, which breaks ties between copies of a span and
                 # between log records.
                 on_disk = sorted(version.segments, key=attrgetter("stored_ns"))
                 try:
-                    return query(self._make_snapshot((*on_disk, *in_memory)))
+                    return query(self._make_snapshot((*on_disk, *in_memory)), position)
                 except UnreadableError as error:
                     if not self._exclude_damaged(error.segments):
                         raise

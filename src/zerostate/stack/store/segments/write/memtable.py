@@ -65,6 +65,9 @@ class Memtable:
         self.journal: Journal | None = None
         """Where the records that it decodes from now on are reported."""
 
+        self.first_position = 0
+        """The number of its first record in the order of arrival; see `SegmentSet`."""
+
         self.body_bytes = 0
 
         self._memory_bytes = 0

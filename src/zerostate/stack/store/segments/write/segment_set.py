@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from threading import Condition
+from time import time_ns
 from typing import Final, final
 
 from zerostate.errors import StoreCorruptError
@@ -43,6 +44,10 @@ class SegmentSet:
         self._pinned: list[SegmentSetVersion] = []
         self._changed = Condition()
         self.journal = Journal()
+        self.start_position: Final = time_ns()
+        """The number of the first record to arrive. Those of an earlier run are lower."""
+        for active in version.memtables[-1:]:
+            active.first_position = self.start_position - active.span_count
 
     def attach(self, journal: Journal) -> Journal:
         """Report all later changes of the records in `journal`, and return it."""
@@ -77,6 +82,7 @@ class SegmentSet:
     def add_memtable(self, memtable: Memtable, full: Memtable) -> None:
         """Activate `memtable`, and atomically replace the active one with `full`."""
         memtable.journal = self.journal
+        memtable.first_position = full.first_position + full.span_count
         with self._changed:
             earlier = self.current.memtables[:-1]
             self.current = replace(self.current, memtables=(*earlier, full, memtable))
