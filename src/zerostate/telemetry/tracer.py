@@ -61,7 +61,10 @@ MAX_WAIT_S: Final = 86_400.0
 """Upper limit for timeouts; one day is treated as infinite."""
 
 _LOGS_TIMEOUT_S: Final = 2.0
-"""Maximum time that a flush or shutdown waits for log records."""
+"""Time that a flush or shutdown waits for log records, whose receiver may hang."""
+
+_LOG_RECORDS_PER_S: Final = 5_000
+"""A backlog extends that time, as if it were exported at this modest rate."""
 
 _FASTAPI_VARIABLE: Final = "FASTAPI_OTEL_AUTO_CONFIGURE"
 """Makes FastAPI export log records, unredacted unless our logger provider is installed."""
@@ -217,6 +220,11 @@ class TelemetryHandle:
             final_flush.add(self._recorder)
         return process_provider.install(self.provider)
 
+    def _logs_timeout_s(self) -> float:
+        stats = self.log_stats()
+        queued = stats.destinations["logs"].queued if stats else 0
+        return _LOGS_TIMEOUT_S + queued // _LOG_RECORDS_PER_S
+
     def _stop_logs(self, timeout_s: float) -> None:
         if not self._has_logger_provider or self._recorder is None:
             return
@@ -229,7 +237,7 @@ class TelemetryHandle:
             self._logs.close()
 
     def force_flush(self, timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
-        """Export all ended spans, and wait up to 2 seconds for log records.
+        """Export all ended spans, and wait 2 seconds for log records, or longer for a backlog.
 
         Returns:
             True if all spans were exported within `timeout_s` seconds.
@@ -245,7 +253,7 @@ class TelemetryHandle:
         )
         if self._logs is not None:
             remaining_s = max(0.0, deadline_s - monotonic())
-            self._logs.pipeline.force_flush(min(remaining_s, _LOGS_TIMEOUT_S))
+            self._logs.pipeline.force_flush(min(remaining_s, self._logs_timeout_s()))
         return is_flushed
 
     def shutdown(self, timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:
@@ -265,12 +273,15 @@ class TelemetryHandle:
         try:
             if self._pools is not None:
                 self._pools.stop()
-            self._stop_logs(min(_clamp_timeout_s(timeout_s), _LOGS_TIMEOUT_S))
+            timeout_s, started_s = _clamp_timeout_s(timeout_s), monotonic()
+            logs_s = min(self._logs_timeout_s(), max(timeout_s / 2, _LOGS_TIMEOUT_S))
+            self._stop_logs(min(timeout_s, logs_s))
+            timeout_s -= max(0.0, monotonic() - started_s - _LOGS_TIMEOUT_S)
             process_provider.uninstall(self.provider)
             reset_warnings()
             if self._stack_sampler is not None:
                 self._stack_sampler.shutdown()
-            deadline_s = monotonic() + _clamp_timeout_s(timeout_s)
+            deadline_s = monotonic() + timeout_s
             if self._recorder is not None:
                 self._is_flushed = self._recorder.shutdown(_clamp_timeout_s(timeout_s))
             if self._running is not None:

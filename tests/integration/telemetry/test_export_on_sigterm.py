@@ -153,7 +153,7 @@ terminate()
 def test_native_handler_is_left_in_place(steps):
     status, _ = run(f"""
 import faulthandler
-register = lambda: faulthandler.register(15)
+register = lambda: faulthandler.register(15, all_threads=False)
 {steps}
 terminate()
 """)

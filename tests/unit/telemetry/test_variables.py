@@ -110,6 +110,9 @@ def test_batch_size_is_limited_to_queue_size():
     assert resolved({"OTEL_BSP_MAX_QUEUE_SIZE": "100"}).batch.max_batch_spans == 100
 
     environ = {"OTEL_BSP_MAX_EXPORT_BATCH_SIZE": "4096"}
+    assert resolved(environ).batch.max_batch_spans == 4096
+
+    environ["OTEL_BSP_MAX_QUEUE_SIZE"] = "2048"
     assert resolved(environ).batch.max_batch_spans == 512
     assert "exceeds the queue size" in warnings_for(environ)[0]
 

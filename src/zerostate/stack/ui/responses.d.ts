@@ -864,6 +864,8 @@ export interface LogVolume {
 
 export interface Logs extends Paginated {
   logs: Log[];
+  /** the end of the searched records in the order of arrival; only with `arrivedAfter` */
+  position?: string;
 }
 
 export interface Mechanism {

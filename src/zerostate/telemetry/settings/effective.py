@@ -299,7 +299,8 @@ def _batch(batch: BatchConfig | None, settings: Settings) -> BatchConfig:
     queue_spans = settings.pick(
         "batch.max_queue_spans",
         None if batch is None else batch.max_queue_spans,
-        ("OTEL_BSP_MAX_QUEUE_SIZE",),
+        # A given `batch` overrides the variable even with None, which is a limit in bytes.
+        ("OTEL_BSP_MAX_QUEUE_SIZE",) if batch is None else (),
         parse_count,
         default.max_queue_spans,
         show=lambda spans: str(spans or "limited in bytes"),

@@ -78,17 +78,18 @@ def test_burst_is_limited_in_bytes_and_the_limit_is_released():
             telemetry.force_flush(TIMEOUT_S)
 
 
-def test_burst_of_log_records_is_queued():
+def test_burst_of_log_records_is_queued_and_extends_the_flush():
     config = TelemetryConfig(destinations=(destination(FakeTarget()),))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(HttpTarget, "open", lambda _: FakeTransport(FakeTarget()))
         with init_tracer(config) as telemetry, starved_encoder():
             telemetry.send_logs()
-            for _ in range(3000):
+            for _ in range(5000):
                 telemetry._logs.emit(
                     logging.makeLogRecord({"name": "shop", "msg": "row", "levelno": 20})
                 )
-            assert telemetry.log_stats().queue_spans == 3000
+            assert telemetry.log_stats().queue_spans == 5000
+            assert telemetry._logs_timeout_s() == 3
 
 
 @pytest.mark.parametrize("max_read_spans", [5, 1000])
