@@ -16,7 +16,11 @@ from starlette.types import Receive, Scope, Send
 from typing_extensions import override
 
 from zerostate.errors import OtlpDecodeError, StoreUnavailableError
-from zerostate.stack.access.ingest_auth import UNAUTHENTICATED, Authenticator
+from zerostate.stack.access.ingest_auth import (
+    PERMISSION_DENIED,
+    UNAUTHENTICATED,
+    Authenticator,
+)
 from zerostate.stack.collector.health import health_route, readiness_route
 from zerostate.stack.collector.http_body import (
     DEFAULT_BODY_LIMITS,
@@ -59,6 +63,8 @@ READ_TIMEOUT_S: Final = 30.0
 
 PREFLIGHT_MAX_AGE_S: Final = 7200
 """Lifetime of a cached CORS preflight response. This is Chromium's maximum."""
+
+_MAX_SHOWN_ORIGIN_CHARS: Final = 200
 
 RETRY_AFTER_S: Final = 2
 """Retry delay suggested to clients when the collector is overloaded or cannot store spans.
@@ -124,7 +130,7 @@ def otlp_http_app(
     Args:
         ingest: The ingest path for spans.
         read_timeout_s: Timeout for reading a request body.
-        cors_origins: Allowed CORS origins; see `StackConfig`.
+        cors_origins: The origins of the web pages that may export; see `StackConfig`.
         cors_headers: Allowed CORS request headers; ``*`` allows any.
         cors_max_age_s: Lifetime of a cached preflight response.
         others: Handler for logs and metrics. By default they are counted and dropped.
@@ -144,6 +150,7 @@ def otlp_http_app(
         read_timeout_s,
         gate,
         bounds,
+        origins=origins_pattern(cors_origins),
         allows_shortcuts=allows_shortcuts and not cors_origins,
     )
 
@@ -156,11 +163,7 @@ def otlp_http_app(
         f"/v1/{signal.name}": receiver.signal_handler(signal)
         for signal in OTHER_SIGNALS
     }
-    zipkin = partial(
-        receiver.store_zipkin,
-        parses_tags=parses_zipkin_tags,
-        origins=origins_pattern(cors_origins),
-    )
+    zipkin = partial(receiver.store_zipkin, parses_tags=parses_zipkin_tags)
     exports = (exports if serves_otlp else {}) | {"/api/v2/spans": zipkin}
     app = _App(
         routes=[
@@ -239,8 +242,11 @@ class _Receiver:
         gate: Authenticator | None,
         bounds: BodyLimits,
         *,
+        origins: str,
         allows_shortcuts: bool,
     ) -> None:
+        """`origins` is the pattern of the allowed CORS origins."""
+        self._origins = origins
         self._allows_shortcuts = allows_shortcuts
         self._ingest = ingest
         self._others = others
@@ -256,13 +262,8 @@ class _Receiver:
         decoded = await self._ingest.accept(body, encoding.decode, shield=False)
         return encoding.response(decoded.rejected_spans, decoded.rejected_because)
 
-    async def store_zipkin(
-        self, request: Request, *, parses_tags: bool, origins: str
-    ) -> Response:
-        """Store Zipkin v2 spans. As in Zipkin, a body is JSON unless declared as protobuf.
-
-        `origins` is the pattern of the allowed CORS origins.
-        """
+    async def store_zipkin(self, request: Request, *, parses_tags: bool) -> Response:
+        """Store Zipkin v2 spans. As in Zipkin, a body is JSON unless declared as protobuf."""
         is_protobuf = _media_type(request) in _ZIPKIN_PROTOBUF_TYPES
         decode = decode_zipkin_protobuf if is_protobuf else decode_zipkin_json
 
@@ -275,10 +276,7 @@ class _Receiver:
                 raise OtlpDecodeError(decoded.rejected_because)
             return b""
 
-        # Browsers send types such as text/plain without a CORS preflight.
-        origin = request.headers.get("origin")
-        is_lenient = is_protobuf or origin is None or full_match(origins, origin)
-        response = await self._export(request, accept, _JSON if is_lenient else None)
+        response = await self._export(request, accept, _JSON)
         return response if response.body else Response(status_code=202)
 
     def signal_handler(
@@ -301,6 +299,16 @@ class _Receiver:
         encoding: _Encoding | None = None,
     ) -> Response:
         encoding = encoding or _ENCODINGS.get(_media_type(request))
+        # Browsers send no preflight for types such as text/plain, nor after DNS rebinding,
+        # but every POST has an Origin. SDKs send none, and may use any Host.
+        origin = request.headers.get("origin")
+        if origin is not None and not full_match(self._origins, origin):
+            self._ingest.ledger.refuse("unauthorized")
+            message = (
+                f"pages from {origin[:_MAX_SHOWN_ORIGIN_CHARS]!r} may not export; "
+                "allow that origin with --cors-origin, or in the receiver's cors setting"
+            )
+            return (encoding or _JSON).error_response(*PERMISSION_DENIED, message)
         if encoding is None:
             self._ingest.ledger.refuse("unsupported_media_type")
             supported = ", ".join(_ENCODINGS)

@@ -94,6 +94,25 @@ def test_success_and_error_responses_have_cors_headers(body, status):
     assert response.headers["access-control-allow-origin"] == _ORIGIN
 
 
+@pytest.mark.parametrize("allowed", [(), (_ORIGIN,)])
+@pytest.mark.parametrize("origin", ["http://site.example:4318", "null"])
+@pytest.mark.parametrize(
+    "path", ["/v1/traces", "/v1/logs", "/v1/metrics", "/api/v2/spans"]
+)
+def test_export_from_unlisted_origin_is_rejected_after_dns_rebinding(
+    path, origin, allowed
+):
+    client, body = _client(*allowed), b"[]" if path == "/api/v2/spans" else b"{}"
+    headers = {"host": "site.example:4318", "content-type": "application/json"}
+
+    page = client.post(path, content=body, headers=headers | {"origin": origin})
+    sdk = client.post(path, content=body, headers=headers)
+
+    assert page.status_code == 403
+    assert "--cors-origin" in page.text
+    assert sdk.is_success
+
+
 def test_origins_are_split_on_commas_and_whitespace():
     texts = ["http://A:1, http://b:2", "", "*  null"]
 

@@ -67,10 +67,10 @@ def test_malformed_request_is_rejected(body, content_type) -> None:
     assert post(body, content_type) == (400, [])
 
 
-@pytest.mark.parametrize("content_type", ["text/plain", ""])
-def test_only_allowed_origins_may_post_without_a_preflight(content_type) -> None:
+@pytest.mark.parametrize("content_type", ["text/plain", "", "application/json"])
+def test_only_allowed_origins_may_post(content_type) -> None:
     body, allowed = json.dumps([SPAN]), {"cors_origins": ["http://*.shop.test"]}
     assert post(body, content_type)[0] == 202
     assert post(body, content_type, "http://www.shop.test", **allowed)[0] == 202
-    assert post(body, content_type, "http://other.test", **allowed) == (415, [])
-    assert post(body, content_type, "http://other.test") == (415, [])
+    assert post(body, content_type, "http://other.test", **allowed) == (403, [])
+    assert post(body, content_type, "http://other.test") == (403, [])

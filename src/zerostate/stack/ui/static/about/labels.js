@@ -57,8 +57,8 @@ const REFUSED = {
     "Set OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf on the client.",
   ],
   unauthorized: [
-    "missing or invalid write token",
-    "Create a token with zerostate token add NAME --write and set it in OTEL_EXPORTER_OTLP_HEADERS.",
+    "missing or invalid write token, or a web page that is not allowed",
+    "Create a token with zerostate token add NAME --write and set it in OTEL_EXPORTER_OTLP_HEADERS. For a web page, add --cors-origin.",
   ],
   busy: [
     "server overloaded",
