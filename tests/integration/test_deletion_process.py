@@ -13,6 +13,8 @@ from kit.stack.running import heartbeat, logs_request
 from kit.stack.spans import T0_NS, of_service, span
 from zerostate.cli.main import main
 from zerostate.clock import SystemClock
+from zerostate.stack.access.local_token import find_local_token
+from zerostate.stack.access.token_file import add_token
 
 pytestmark = pytest.mark.slow
 
@@ -77,6 +79,32 @@ def test_deleted_data_is_in_no_file_or_response_and_stays_deleted(tmp_path, caps
         ("started", 0, 1),
         ("completed", 0, 1),
     ]
+
+
+def test_only_own_user_or_delete_token_deletes_on_loopback(
+    tmp_path, monkeypatch, capsys
+):
+    data, home = tmp_path / "data", {"XDG_DATA_HOME": str(tmp_path / "home")}
+    with StackProcess(data, env=home) as stack:
+        url = stack.ready["ui"]
+        export(stack, "traces", call(1, "ann")[0].payload + call(2, MARKER)[0].payload)
+        delete = ["trace", "delete", "--yes", "--url", url]
+
+        monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "stranger"))
+        assert main([*delete, "{}"]) == 2
+        assert "zerostate token add NAME --delete" in capsys.readouterr().err
+
+        monkeypatch.setenv("XDG_DATA_HOME", home["XDG_DATA_HOME"])
+        assert main([*delete, QUERY]) == 0
+        assert "deleted 1 trace" in capsys.readouterr().out
+        secret = find_local_token(url).secret
+
+        monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "stranger"))
+        monkeypatch.setenv("ZEROSTATE_TOKEN", add_token(data, "privacy", ["delete"]))
+        assert main([*delete, "{}"]) == 0
+        assert "deleted 1 trace" in capsys.readouterr().out
+        assert secret not in stack.end()[1]
+    assert files_with(tmp_path, secret) == []
 
 
 class Destination(BaseHTTPRequestHandler):

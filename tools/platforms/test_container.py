@@ -139,7 +139,7 @@ def check_open(stack: Container) -> None:
     stack.sibling(["zerostate", "services", f"--url=http://{STACK_NAME}:16686"])
     status = request(stack, 16686, "/api/services", Host="traces.example")
     expect("query with a public name as Host", status, 403)
-    expect("deletion from the host", request(stack, 16686, "/api/zs/delete", {}), 403)
+    expect("deletion from the host", request(stack, 16686, "/api/zs/delete", {}), 401)
     stack.execute(["zerostate", "trace", "delete", "--yes", trace_id])
     expect("deleted trace", request(stack, 16686, f"/api/traces/{trace_id}"), 404)
 

@@ -27,6 +27,7 @@ from zerostate.errors import (
     TraceNotFoundError,
 )
 from zerostate.ids import parse_trace_prefix
+from zerostate.stack.access.local_token import find_local_token
 from zerostate.stack.access.variables import TOKEN_VARIABLE
 from zerostate.stack.api.native.schemas import LedgerCounts, Links
 from zerostate.stack.server.public_url import possible_prefixes
@@ -66,6 +67,10 @@ _PERMISSIONS: Final = (
     ("/api/zs/destinations/", "notify"),
 )
 """The permissions other than read, by the start of the path."""
+
+_LOCAL_REMEDY: Final = (
+    f"run the command as the stack's user on its machine, without {TOKEN_VARIABLE}, or "
+)
 
 _BAD_REQUEST: Final = 400
 _UNAUTHORIZED: Final = 401
@@ -252,8 +257,9 @@ class QueryClient:
             )
         if status == _UNAUTHORIZED and b" expired at " not in body:
             problem = "rejected the token" if self._has_token() else "requires a token"
+            local = _LOCAL_REMEDY if permission == "delete" else ""
             raise InvalidQueryError(
-                f"{self.base_url} {problem}; set {TOKEN_VARIABLE} to a "
+                f"{self.base_url} {problem}; {local}set {TOKEN_VARIABLE} to a "
                 f"{permission} token, created on the stack's machine with "
                 f"`zerostate token add NAME --{permission}`"
             )
@@ -291,18 +297,19 @@ def trace_prefix(trace_id: str) -> str:
 
 
 @asynccontextmanager
-async def open_query(url: str) -> AsyncIterator[QueryClient]:
+async def open_query(url: str, *, deletes: bool = False) -> AsyncIterator[QueryClient]:
     """Open a client for the stack whose web UI is at `url`.
 
     The scheme defaults to ``http://``. A token is read from ``?token=`` or the
-    environment. Proxies are never used.
+    environment. Without one, a client that `deletes` uses that of the user's own stack.
+    Proxies are never used.
 
     Raises:
         ConfigError: `url` is not a valid HTTP URL.
     """
     import httpx  # noqa: PLC0415  # would add 0.25 s to --help
 
-    base_urls, headers = _split_token(url)
+    base_urls, headers = _split_token(url, deletes=deletes)
     async with httpx.AsyncClient(
         headers=headers,
         timeout=TIMEOUT_S,
@@ -376,7 +383,7 @@ def connection_error(url: str, error: Exception, message: str) -> QueryError:
     )
 
 
-def _split_token(url: str) -> tuple[list[str], Mapping[str, str]]:
+def _split_token(url: str, *, deletes: bool) -> tuple[list[str], Mapping[str, str]]:
     problem = f"--url: expected a URL such as {DEFAULT_UI_URL}, got {without_credentials(url)[:200]!r}"
     if "@" in url:
         problem += "; percent-encode any /, ? or # in its password"
@@ -392,6 +399,8 @@ def _split_token(url: str) -> tuple[list[str], Mapping[str, str]]:
     token = parse_qs(parts.query).get("token", [""])[0]
     token = token or os.environ.get(TOKEN_VARIABLE, "").strip()
     origin = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
+    if deletes and not token and (local := find_local_token(origin)):
+        token, origin = local
     base_urls = [origin + prefix for prefix in possible_prefixes(parts.path)]
     return base_urls, credential_headers(url, token)
 

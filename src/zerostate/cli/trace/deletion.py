@@ -120,7 +120,7 @@ def _result(
 async def _preview(
     url: str, signal: Signal, filters: Mapping[str, object]
 ) -> DeletionPreview:
-    async with open_query(url) as query:
+    async with open_query(url, deletes=True) as query:
         response = await query.request(
             f"/api/zs/delete/preview/{signal}",
             content=json.dumps({k: v for k, v in filters.items() if v is not None}),
@@ -130,7 +130,7 @@ async def _preview(
 
 
 async def _delete(url: str, body: Mapping[str, object]) -> DeletionStatus:
-    async with open_query(url) as query:
+    async with open_query(url, deletes=True) as query:
         status = _status(
             await query.request("/api/zs/delete", content=json.dumps(body))
         )

@@ -154,10 +154,21 @@ class Tokens:
     def add_temporary(self) -> str:
         """Add an in-memory `full_access_token`, and return its secret."""
         secret = new_secret()
-        token = full_access_token(secret)
+        self._add(full_access_token(secret))
+        return secret
+
+    def add_local(self) -> str:
+        """Add the in-memory token with which the stack's own user deletes; return its secret."""
+        secret = new_secret()
+        permissions = frozenset[Permission]({"delete"})
+        self._add(
+            Token(name="(local)", permissions=permissions, digest=track_hash(secret))
+        )
+        return secret
+
+    def _add(self, token: Token) -> None:
         self._temporary += (token,)
         self._by_digest[token.digest] = token
-        return secret
 
     def __len__(self) -> int:
         return len(self._by_digest)

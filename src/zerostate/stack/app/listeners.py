@@ -65,6 +65,12 @@ class Listener(Generic[_Port]):
         """The base URL for local clients."""
         return f"{'https' if self.certificates else 'http'}://{self.address}"
 
+    @property
+    def local_hosts(self) -> list[str]:
+        """The IP addresses at which local clients reach this listener and no other."""
+        sockets = filter(None, (self.listening, self.ipv6))
+        return [url_host(each.getsockname()[0]).strip("[]") for each in sockets]
+
     @contextmanager
     def handing_over(self) -> Iterator[None]:
         """Close the sockets, so that a library can bind their port within this context."""

@@ -16,6 +16,7 @@ from starlette.types import ASGIApp
 from zerostate._base.platform.memory import total_bytes
 from zerostate._base.sqlite import ensure_temporary_directory
 from zerostate.stack.access.audit import WINDOW_S, AuditLog
+from zerostate.stack.access.local_token import publish_local_token
 from zerostate.stack.access.token_file import restrict_token_file
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
 from zerostate.stack.alerts import WatchedRules
@@ -159,10 +160,14 @@ class _Stack:
             *self._web_servers(components, listeners, tokens, descriptors),
             *_otlp_http_servers(listeners, receivers, descriptors),
         ]
+        page = listeners.page
         try:
             await _start_grpc(listeners, receivers)
-            async with self._in_background(components.background_work()):
-                await self._serve_until_stopped(servers, receivers, store, urls)
+            with publish_local_token(
+                tokens.add_local(), page.local_hosts, page.port.number
+            ):
+                async with self._in_background(components.background_work()):
+                    await self._serve_until_stopped(servers, receivers, store, urls)
         finally:
             await receivers.aclose(0)
             await components.aclose()
@@ -220,6 +225,7 @@ class _Stack:
             triage_users=self._config.triage_users,
             notify_users=self._config.notify_users,
             is_open=self._config.open_all,
+            deletion_tokens=tokens,
         )
         config = self._config
         return BehindProxy(

@@ -60,19 +60,14 @@ _FORBIDDEN_ORIGIN: Final = "Cross-origin requests are not allowed.\n"
 _FORBIDDEN_TYPE: Final = "The header `Content-Type: application/json` is required.\n"
 _FOREIGN_SITES: Final = frozenset({"cross-site", "same-site"})
 
-_LOCAL_ACTIONS: Final = {
-    "delete": ("Deleting", "delete"),
-    "notify": ("Changing destinations", "change destinations"),
-}
-"""The permissions that only direct clients on loopback have without a token."""
-
 _FORBIDDEN_PROXY: Final = (
-    "{action} through a proxy requires a token. Run the command on the stack's host, or "
-    "start the stack with --require-tokens and run `zerostate token add NAME --{permission}`."
+    "Changing destinations through a proxy requires a token. Run the command on the "
+    "stack's host, or start the stack with --require-tokens and run "
+    "`zerostate token add NAME --notify`."
 )
 _FORBIDDEN_REMOTE: Final = (
-    "Without tokens, only clients in the stack's container may {verb}. Run the command "
-    "there, for example with `docker exec`."
+    "Without tokens, only clients in the stack's container may change destinations. "
+    "Run the command there, for example with `docker exec`."
 )
 _FORBIDDEN_NOTIFY_HOST: Final = "Without tokens, changing destinations requires the host localhost, 127.0.0.1 or [::1]."
 _UNAUTHORIZED: Final = (
@@ -87,7 +82,8 @@ class AccessGuard:
 
     On loopback without tokens, the threat is a malicious site in the operator's
     browser. DNS rebinding is detected by the ``Host`` header, and other cross-origin
-    requests by ``Origin``. If tokens are configured, every request needs one.
+    requests by ``Origin``. If tokens are configured, every request needs one. A deletion
+    always does, because other accounts and port forwards reach loopback too.
 
     A browser submits the token once, in the sign-in form or the older ``?token=``
     parameter. It receives an ``HttpOnly``, ``SameSite=Strict`` session cookie, which
@@ -110,6 +106,7 @@ class AccessGuard:
         triage_users: Collection[str] = (),
         is_open: bool = False,
         notify_users: Collection[str] = (),
+        deletion_tokens: Tokens | None = None,
     ) -> None:
         """Wrap `app`.
 
@@ -121,9 +118,11 @@ class AccessGuard:
             permission: The required permission, or None to derive it from the route.
             audit: Records sign-ins, failures and API requests.
             triage_users: The signed-in users who may triage; ``*`` stands for all.
-            is_open: Without tokens, also serve other hosts, but let only loopback delete
-                data and change destinations.
+            is_open: Without tokens, also serve other hosts, but let only loopback change
+                destinations.
             notify_users: Like `triage_users`, for the notify permission.
+            deletion_tokens: The tokens that are accepted for deletions if other requests
+                need none. By default, nobody may delete then.
 
         Raises:
             ValueError: `host` is not a loopback address and no token is set, unless
@@ -137,6 +136,9 @@ class AccessGuard:
             )
         self._app = app
         self._tokens = tokens
+        self._deletion_tokens = (
+            Tokens(None) if deletion_tokens is None else deletion_tokens
+        )
         self._permission = permission
         self._audit = audit
         self._users = {
@@ -170,9 +172,11 @@ class AccessGuard:
             return PlainTextResponse(_FORBIDDEN_ORIGIN, 403)
         if self._needed(request) == "notify" and (problem := _forgery_problem(request)):
             return PlainTextResponse(problem, 403)
-        if self._tokens is None:
-            return self._authorize(request, partial(self._anonymous_denial, request))
-        return await self._authenticate(self._tokens, request, host)
+        if self._tokens is not None:
+            return await self._authenticate(self._tokens, request, host)
+        if self._needed(request) == "delete":
+            return await self._authenticate(self._deletion_tokens, request, host)
+        return self._authorize(request, partial(self._anonymous_denial, request))
 
     def _authorize(
         self, request: Request, explain: Callable[[Permission], str], **identity: str
@@ -187,18 +191,16 @@ class AccessGuard:
         return None
 
     def _anonymous_denial(self, request: Request, permission: Permission) -> str:
-        if permission not in _LOCAL_ACTIONS:
+        if permission != "notify":
             return ""
-        action, verb = _LOCAL_ACTIONS[permission]
         peer = request.client.host if request.client else ""
         is_remote = not is_loopback(peer)
         if self._is_open and is_remote:
-            return _FORBIDDEN_REMOTE.format(verb=verb)
+            return _FORBIDDEN_REMOTE
         is_proxied = any(name.startswith(_PROXY_HEADERS) for name in request.headers)
-        is_notify = permission == "notify"
-        if is_proxied or (is_notify and is_remote):
-            return _FORBIDDEN_PROXY.format(action=action, permission=permission)
-        if is_notify and not is_loopback(host_name(request.headers["host"])):
+        if is_proxied or is_remote:
+            return _FORBIDDEN_PROXY
+        if not is_loopback(host_name(request.headers["host"])):
             return _FORBIDDEN_NOTIFY_HOST
         return ""
 

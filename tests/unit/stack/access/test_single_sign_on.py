@@ -196,15 +196,3 @@ def test_user_header_enables_authentication_on_loopback(tmp_path):
         trusted_proxies=("127.0.0.1",),
     )
     assert ui_port_settings(config, ()).protection == "token"
-
-
-@pytest.mark.parametrize("name", ["X-Forwarded-For", "Forwarded", "Via", "X-Real-IP"])
-async def test_stack_without_tokens_rejects_deletion_through_a_proxy(app, name):
-    transport = httpx.ASGITransport(AccessGuard(app, host="127.0.0.1"))
-    async with httpx.AsyncClient(
-        transport=transport, base_url="http://localhost"
-    ) as http:
-        proxied = {name: "192.0.2.1"}
-        assert (await http.post("/api/zs/delete", headers=proxied)).status_code == 403
-        assert (await http.get(QUERY, headers=proxied)).status_code == 200
-        assert (await http.post("/api/zs/delete")).status_code == 200

@@ -124,7 +124,7 @@ def run_command(monkeypatch):
             return httpx.Response(200, json=common | status)
 
         @asynccontextmanager
-        async def open_query(url):
+        async def open_query(url, **_options):
             transport = httpx.MockTransport(respond)
             async with httpx.AsyncClient(transport=transport, base_url=url) as client:
                 yield QueryClient(client, url)

@@ -303,7 +303,7 @@ async def test_open_guard_rejects_names_that_can_be_rebound(
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0:16686", "[::]", "zerostate"])
-async def test_loopback_peer_of_an_open_guard_deletes_with_any_accepted_host(
+async def test_loopback_peer_of_an_open_guard_changes_nothing_with_another_host(
     host: str,
 ) -> None:
     async with open_client("127.0.0.1") as http:
@@ -311,15 +311,8 @@ async def test_loopback_peer_of_an_open_guard_deletes_with_any_accepted_host(
         deletion = await http.post("/api/zs/delete")
         change = await http.post("/api/zs/destinations/add", json={})
 
-    assert (deletion.status_code, change.status_code) == (200, 403)
+    assert (deletion.status_code, change.status_code) == (401, 403)
     assert "localhost" in change.text
-
-
-async def test_guard_on_loopback_deletes_whatever_the_address_of_its_peer() -> None:
-    guard = AccessGuard(PlainTextResponse("let in"), host="127.0.0.1")
-    transport = httpx.ASGITransport(app=guard, client=("192.0.2.1", 1))
-    async with httpx.AsyncClient(transport=transport) as http:
-        assert (await http.post("http://localhost/api/zs/delete")).status_code == 200
 
 
 async def test_open_guard_rejects_cross_origin_requests() -> None:
@@ -328,7 +321,30 @@ async def test_open_guard_rejects_cross_origin_requests() -> None:
     assert response.status_code == 403
 
 
-@pytest.mark.parametrize(("peer", "status"), [("127.0.0.1", 200), ("192.0.2.1", 403)])
-async def test_open_guard_lets_only_loopback_delete(peer: str, status: int) -> None:
-    async with open_client(peer) as http:
+@pytest.mark.parametrize("is_open", [False, True])
+@pytest.mark.parametrize("peer", ["127.0.0.1", "192.0.2.1"])
+@pytest.mark.parametrize(
+    ("secret", "permission", "status"),
+    [
+        ("", "delete", 401),
+        ("other", "delete", 401),
+        (TOKEN, "read", 403),
+        (TOKEN, "delete", 200),
+    ],
+)
+async def test_deletion_needs_a_token_although_queries_do_not(
+    secret: str, permission: Permission, status: int, peer: str, is_open: bool
+) -> None:
+    guard = AccessGuard(
+        PlainTextResponse("let in"),
+        host="127.0.0.1",
+        is_open=is_open,
+        deletion_tokens=tokens_of(TOKEN, permission),
+    )
+    async with httpx.AsyncClient(
+        transport=httpx.ASGITransport(app=guard, client=(peer, 1)),
+        base_url="http://localhost",
+        headers={"authorization": f"Bearer {secret}"} if secret else {},
+    ) as http:
+        assert (await http.get("/api/services")).status_code == 200
         assert (await http.post("/api/zs/delete")).status_code == status
