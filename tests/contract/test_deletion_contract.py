@@ -1,15 +1,20 @@
 """Deletion of traces and log records, on every backend."""
 
 import asyncio
+import json
 from math import inf
 
 import pytest
 
 from kit.clickhouse.stores import create_shards, refresh
-from kit.stack.deletion import MARKER, deletion_of, fill, run_deletion
+from kit.stack.deletion import MARKER, deletion_of, exemplars_of, fill, run_deletion
 from kit.stack.logs import log_request, text_record
+from kit.stack.metrics import metric_request, point
 from kit.stack.shop import shop_batches, shop_logs, shop_metrics
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
+from zerostate.stack.deletion.late_logs import without_matches
+from zerostate.stack.otlp import logs_from_json
+from zerostate.stack.otlp.editable_logs import decode_entries
 from zerostate.stack.store import DurableStore, LogQuery, MetricsQuery, TraceQuery
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 
@@ -130,6 +135,96 @@ def test_log_deletion_removes_exactly_the_previewed_records(with_stores, tmp_pat
         page = await store.logs.find(LogQuery())
         bodies = sorted(log.record.body for log in page.logs)
         assert bodies == [f"later {MARKER}", "other"]
+
+    with_stores(scenario)
+
+
+def with_value(place, value, key="k"):
+    """Return a request with one record, named `place`, that has `value` there."""
+    parts = {name: {} for name in ("record", "resource", "scope")}
+    parts[place.partition(" ")[0]]["attributes"] = [{"key": key, "value": value}]
+    record = {"timeUnixNano": T0_NS, "body": {"stringValue": place}} | parts["record"]
+    scope = {"scope": parts["scope"], "logRecords": [record]}
+    group = {"resource": parts["resource"], "scopeLogs": [scope]}
+    return logs_from_json(json.dumps({"resourceLogs": [group]}).encode(), observed_ns=0)
+
+
+@on("durable", "clickhouse")
+@pytest.mark.parametrize("word", ["Zoë&co@example.com", "4711"])
+def test_deletion_by_word_covers_attributes_of_stored_and_late_records(
+    with_stores, word
+):
+    text = {"stringValue": f"to {word.upper()}!"}
+    in_array = {"arrayValue": {"values": [text]}}
+    nested = {"kvlistValue": {"values": [{"key": "to", "value": in_array}]}}
+    other = {"stringValue": "other"}
+    matching = [
+        *(with_value(place, text) for place in ("record", "resource", "scope")),
+        with_value("record nested", nested),
+        with_value("resource nested", nested),
+        with_value("record JSON", {"stringValue": json.dumps({"to": word})}),
+        with_value("record key", other, f"quota.{word}"),
+        with_value("record scalar", {"intValue": word} if word.isdigit() else text),
+    ]
+    kept = [with_value("record kept", other), with_value("resource kept", other, word)]
+    body = b"".join(matching + kept)
+    query = LogQuery(words=(word,), searches_attributes=True)
+
+    async def scenario(store):
+        await store.log_writer.write_protobuf(body)
+        deletion = Deletion(
+            logs=KeySet((await store.eraser.find_logs(query, 99)).counts)
+        )
+        await store.eraser.locate(deletion)
+        await store.eraser.erase(deletion)
+
+        logs = (await store.logs.find(LogQuery())).logs
+        assert sorted(log.record.body for log in logs) == [
+            "record kept",
+            "resource kept",
+        ]
+
+    with_stores(scenario)
+    late, _ = without_matches(body, [query])
+    assert [each.body for each in decode_entries(late)] == [
+        "record kept",
+        "resource kept",
+    ]
+
+
+@pytest.mark.parametrize(
+    "narrowed",
+    [
+        {"end_ns": T0_NS - 1},
+        {"service": "other"},
+        {"logger": "other"},
+        {"severity_min": 17},
+        {"trace_id": trace_id(1)},
+        {"excluded_words": ("hello",)},
+    ],
+)
+def test_late_record_outside_the_filters_of_a_deletion_is_kept(narrowed):
+    body = log_request(text_record(f"hello {MARKER}", T0_NS))
+
+    assert without_matches(body, [LogQuery(words=(MARKER,))])[1] == 1
+    assert without_matches(body, [LogQuery(words=(MARKER,), **narrowed)]) == (body, 0)
+
+
+@on("durable", "clickhouse")
+def test_find_metrics_names_those_with_the_words(with_stores):
+    async def scenario(store):
+        assert await store.eraser.find_metrics([MARKER], 9, 60) == []
+        plain, marked = point(None, 1, 1.0), point(None, 1, 1.0, {"user": MARKER})
+        for request in (
+            metric_request("gauge", [plain], name="other"),
+            metric_request("counter", [marked], name="point"),
+            metric_request("gauge", [plain], name="resource", resource={"a": MARKER}),
+            exemplars_of({1: MARKER}),
+        ):
+            await store.metrics.write_protobuf(request)
+
+        names = await store.eraser.find_metrics([MARKER.upper()], 9, 60)
+        assert names == ["m", "point", "resource"]
 
     with_stores(scenario)
 

@@ -107,6 +107,31 @@ def test_only_own_user_or_delete_token_deletes_on_loopback(
     assert files_with(tmp_path, secret) == []
 
 
+def test_deletion_by_word_covers_attributes_and_names_other_mentions(tmp_path, capsys):
+    def with_recipient(time_ns):
+        record = text_record("order placed", time_ns)
+        record.attributes.add(key="recipient").value.string_value = MARKER
+        return log_request(record, text_record("started", time_ns))
+
+    with StackProcess(tmp_path) as stack:
+        delete = ["logs", "--delete", MARKER, "--yes", "--url", stack.ready["ui"]]
+        export(stack, "logs", with_recipient(1))
+        assert main(delete) == 0
+        assert "order placed  [matches in recipient]" in capsys.readouterr().out
+        late = export(stack, "logs", with_recipient(2))
+        assert b"matches a deletion" in late
+        assert files_with(tmp_path) == []
+        assert len(stack.get("/api/zs/logs", start="0")["logs"]) == 2
+
+        export(stack, "traces", call(2, MARKER)[0].payload)
+        export(stack, "metrics", exemplars_of({2: MARKER}))
+        assert main(delete) == 3
+        errors = capsys.readouterr().err
+        assert f'{{ contains("{MARKER}") }}' in errors
+        assert "the attributes of the metrics" in errors
+        assert main([*delete, "--service", "shop"]) == 0
+
+
 class Destination(BaseHTTPRequestHandler):
     def do_POST(self):
         self.rfile.read(int(self.headers["Content-Length"]))
@@ -115,7 +140,7 @@ class Destination(BaseHTTPRequestHandler):
         self.end_headers()
 
 
-def test_queue_in_a_file_storage_directory_is_erased(tmp_path):
+def test_queue_in_a_file_storage_directory_is_erased(tmp_path, capsys):
     queues, config = tmp_path / "queues", tmp_path / "config.yaml"
     queues.mkdir()
     # The directory may be shared with other programs.
@@ -142,7 +167,8 @@ def test_queue_in_a_file_storage_directory_is_erased(tmp_path):
             destination.handle_request()
 
             url = stack.ready["ui"]
-            assert main(["trace", "delete", "{}", "--yes", "--url", url]) == 0
+            assert main(["trace", "delete", "{}", "--yes", "--url", url]) == 3
 
+            assert "the exporter otlp_http" in capsys.readouterr().err
             assert files_with(tmp_path) == []
             stack.end()

@@ -16,6 +16,7 @@ from kit.processes.namespaces import wait_until
 from kit.processes.stack import FREE_PORTS, StackProcess, run_stack
 from kit.stack.chat_server import chat_server
 from kit.stack.metrics import metric_json
+from zerostate.cli.main import main
 from zerostate.stack.config.store_address import STORE_VARIABLE, StoreAddress
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.views import LEASES
@@ -218,3 +219,23 @@ def test_killed_receiver_loses_no_span_and_outage_is_notified_once(server, tmp_p
         assert traffic.failures
         assert len(_notified_incidents(chat)) == 1
         assert len(_rows(server, f"SELECT DISTINCT Holder FROM traces.{LEASES}")) == 1
+
+
+def test_deletion_names_the_exporters_of_a_receiver(server, tmp_path, capsys):
+    config = tmp_path / "config.yaml"
+    config.write_text(f"""
+        receivers: {{otlp: }}
+        exporters: {{zerostate: , file: {{path: "{tmp_path / "copy.jsonl"}"}}}}
+        service:
+          pipelines:
+            traces: {{receivers: [otlp], exporters: [zerostate, file]}}
+    """)
+    forwarding = os.environ | {VARIABLE: "1", "ZEROSTATE_CONFIG": str(config)}
+
+    with StackProcess(tmp_path / "evaluator") as stack:
+        delete = ["trace", "delete", "{}", "--yes", "--url", stack.ready["ui"]]
+        assert main(delete) == 0
+        with StackProcess(tmp_path / "receiver", env=forwarding):
+            wait_until(lambda: main(delete) == 3, 30)
+
+    assert "--receive-only" in capsys.readouterr().err

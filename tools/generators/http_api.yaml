@@ -318,15 +318,15 @@ sections:
       summary: Stores a trace file of up to 64 MiB after decompression. The response lists up to 100 `traceIds`.
       body: [application/octet-stream]
     /api/zs/delete/preview/traces:
-      summary: The ids of up to 100,000 traces that match the TraceQL `query` in the body, in all time or within `start`, `end` and `since`. Deletes nothing.
+      summary: The ids of up to 100,000 traces that match the TraceQL `query` in the body, in all time or within `start`, `end` and `since`. `remaining` describes the copies that a deletion leaves. Deletes nothing.
       body: [application/json]
       returns: DeletionPreview
     /api/zs/delete/preview/logs:
-      summary: The keys of up to 100,000 log records that match `words`, `exclude`, `service`, `logger`, `severity`, `attributes`, `traceId`, `start`, `end` and `since` in the body. Deletes nothing.
+      summary: The keys of up to 100,000 log records that match `words`, `exclude`, `service`, `logger`, `severity`, `attributes`, `traceId`, `start`, `end` and `since` in the body. Words also match attributes. `remaining` describes the copies and mentions that a deletion leaves. Deletes nothing.
       body: [application/json]
       returns: DeletionPreview
     /api/zs/delete:
-      summary: Permanently deletes the `traces` or `logs` in the body, given as the keys of a preview. If `history` is true, also deletes the text of incidents whose spans have expired. Waits up to 10 s for completion.
+      summary: Permanently deletes the `traces` or `logs` in the body, given as the keys of a preview. If `history` is true, also deletes the text of incidents whose spans have expired. `logFilters`, the body of the preview, rejects matching records that arrive late. Waits up to 10 s for completion.
       body: [application/json]
       returns: DeletionStatus
     /api/zs/delete/{deletion_id}:

@@ -1,6 +1,7 @@
 """``zerostate logs``: the command's definition and options."""
 
 import json
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -25,7 +26,11 @@ from zerostate.errors import ConfigError
 def logs(
     context: typer.Context,
     words: Annotated[
-        list[str] | None, argument("WORDS", "Words to search for (case-insensitive).")
+        list[str] | None,
+        argument(
+            "WORDS",
+            "Words to search for (case-insensitive); with --delete, also in attributes.",
+        ),
     ] = None,
     *,
     exclude: Annotated[
@@ -79,7 +84,8 @@ def logs(
 ) -> int:
     """Search, follow or delete log records."""
     from zerostate.cli.stack.log_follow import follow_logs
-    from zerostate.cli.stack.logs import lines_of, show_logs
+    from zerostate.cli.stack.log_preview import preview_lines
+    from zerostate.cli.stack.logs import show_logs
     from zerostate.cli.trace.deletion import delete
     from zerostate.cli.trace.search import tag_map
 
@@ -120,7 +126,7 @@ def logs(
             is_confirmed=yes,
             is_dry_run=dry_run,
             erases_history=history,
-            sample_lines=lambda sample: (line for line, _ in lines_of(sample)),
+            sample_lines=partial(preview_lines, words or ()),
             as_json=as_json,
         )
     params["limit"] = str(limit)

@@ -89,9 +89,7 @@ def delete(  # the command's options
                 print_notes(["cancelled"])
                 code = EXIT_TASK
                 break
-            body: dict[str, object] = {signal: preview["keys"]}
-            if erases_history:  # Earlier releases reject the field.
-                body["history"] = True
+            body = _body(signal, preview, filters, erases_history=erases_history)
             status = asyncio.run(_delete(url, body))
             count = status.get("deletedLogs", count) if signal == "logs" else count
             deleted, unsearched = deleted + count, status["unsearched"]
@@ -102,9 +100,28 @@ def delete(  # the command's options
             if not preview["truncated"]:
                 break
     print_notes(f"warning: not searched: {file}" for file in unsearched)
+    remaining = preview.get("remaining", [])
+    print_notes(f"warning: not deleted: {place}" for place in remaining)
     if as_json:
-        print_json(preview if is_dry_run else _result(deleted, statuses, unsearched))
-    return code or (EXIT_ENVIRONMENT if unsearched else EXIT_OK)
+        result = _result(deleted, statuses, unsearched) | {"remaining": remaining}
+        print_json(preview if is_dry_run else result)
+    return code or (EXIT_ENVIRONMENT if unsearched or remaining else EXIT_OK)
+
+
+def _body(
+    signal: Signal,
+    preview: DeletionPreview,
+    filters: Mapping[str, object],
+    *,
+    erases_history: bool,
+) -> dict[str, object]:
+    body: dict[str, object] = {signal: preview["keys"]}
+    # Earlier releases reject these fields, so they are sent only if they matter.
+    if erases_history:
+        body["history"] = True
+    if signal == "logs" and filters.get("words"):
+        body["logFilters"] = filters
+    return body
 
 
 def _result(

@@ -187,6 +187,7 @@ class Components:
             alerts=self._alerting,
             prometheus=self._prometheus,
             pipelines=self.write_path.pipelines,
+            configuration=configuration,
             triage=triage,
             derived=self._derived,
         )

@@ -15,7 +15,7 @@ from zerostate.stack.app.stored_analyses import StoredAnalyses
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.deletion import Deleter, Intent, Step, Tombstones
 from zerostate.stack.deletion.pipeline_files import erase_pipeline_files
-from zerostate.stack.pipelines import Pipelines
+from zerostate.stack.pipelines import Configuration, Pipelines
 from zerostate.stack.running import Maintenance, RunningSpans
 from zerostate.stack.store import Store
 from zerostate.stack.store.segments.write.catalog_file import CATALOG
@@ -32,6 +32,7 @@ def deletion_service(  # one argument for each place
     alerts: AlertingService,
     prometheus: PrometheusApi,
     pipelines: Pipelines,
+    configuration: Configuration,
     triage: TriageStore,
     derived: StoredAnalyses,
 ) -> tuple[Deleter | None, list[BaseRoute]]:
@@ -88,7 +89,10 @@ def deletion_service(  # one argument for each place
         not each.completed.is_set() for each in deleter.progress.values()
     )
     writable = None if config.read_only else deleter
-    return writable, DeletionsApi(store, running, writable, unsearched_files).routes()
+    api = DeletionsApi(
+        store, running, writable, unsearched_files, configuration.all_pipelines
+    )
+    return writable, api.routes()
 
 
 async def _erase_triage(triage: TriageStore, intent: Intent) -> None:

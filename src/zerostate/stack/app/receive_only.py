@@ -18,6 +18,7 @@ from zerostate.stack.app.components import WritePath
 from zerostate.stack.app.exporter_health import exporter_warnings
 from zerostate.stack.collector import health_route, readiness_route
 from zerostate.stack.config.settings import StackConfig
+from zerostate.stack.deletion.remainders import forwarding_exporters
 from zerostate.stack.pipelines import Configuration
 from zerostate.stack.pipelines.components import SPAN_METRICS
 from zerostate.stack.pipelines.extensions.remote_sampling import RemoteSamplingSettings
@@ -25,6 +26,7 @@ from zerostate.stack.pipelines.processors.tail_sampling import TailSampling
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.server.overload import Overload
 from zerostate.stack.store import Store
+from zerostate.stack.store.factory import SharedStore
 
 _NOT_SERVED: Final = (
     "this stack runs with --receive-only; use the stack that evaluates the same "
@@ -76,6 +78,10 @@ class ReceivingComponents:
         # Without an evaluation that could lag, only a lack of memory limits the rate.
         self._overload = Overload(SystemClock(), lambda: False, [])
         self.write_path.limit_with(self._overload)
+        forwards = forwarding_exporters(configuration.all_pipelines, ("traces", "logs"))
+        if forwards and isinstance(store, SharedStore):
+            # A deletion cannot reach these exporters, and must say so.
+            store.declare_forwarding()
 
     def ui_app(self) -> ASGIApp:
         """Create the application of the UI port, without access control."""

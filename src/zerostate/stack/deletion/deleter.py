@@ -204,3 +204,5 @@ class Deleter:
         self._tombstones.traces = KeySet(
             bytes(progress.intent.deletion.traces) for progress in self._active()
         )
+        queries = (progress.intent.late_logs for progress in self._active())
+        self._tombstones.log_queries = tuple(dict.fromkeys(filter(None, queries)))

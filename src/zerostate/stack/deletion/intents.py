@@ -10,6 +10,7 @@ from zerostate._base.files import remove_durably, replace_atomically
 from zerostate._base.platform.files import make_private_directory, sync_directory
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
+from zerostate.stack.store.model.logs import LogQuery
 
 FORMAT_VERSION: Final = 1
 
@@ -24,6 +25,8 @@ class Intent:
         requested_ns: The wall clock time of the request.
         passes: The number of completed passes over the stored data.
         erases_history: Whether to remove the text of incidents that cannot be searched.
+        late_logs: The log records to reject if they arrive later. It is not saved,
+            because its words are the very data to delete.
     """
 
     id: str
@@ -31,6 +34,7 @@ class Intent:
     requested_ns: int
     passes: int = 0
     erases_history: bool = False
+    late_logs: LogQuery | None = None
 
     def save(self, directory: Path) -> None:
         """Write the intent durably, or raise `StoreUnavailableError`."""

@@ -1,26 +1,30 @@
-"""Rejection of the data of deleted traces that arrives late."""
+"""Rejection of deleted data that arrives late."""
 
 import asyncio
 from collections import Counter
 from dataclasses import replace
 from typing import Final, final
 
+from zerostate.stack.deletion.late_logs import without_matches
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.otlp.trace_removal import (
     Signal,
     candidate_trace_ids,
     without_traces,
 )
-from zerostate.stack.store import Accepted, LogWriter
+from zerostate.stack.store import Accepted, LogQuery, LogWriter
 from zerostate.stack.store.capabilities.erasure import REJECTION, KeySet
+
+_LOG_REJECTION: Final = "the log record matches a deletion"
 
 
 @final
 class Tombstones:
-    """The ids of recently deleted traces. Must be used from a single event loop."""
+    """Recently deleted traces, and queries of deleted log records. Must be used from a single event loop."""
 
     def __init__(self) -> None:
         self.traces = KeySet()
+        self.log_queries: tuple[LogQuery, ...] = ()
         self._writes = Counter[KeySet]()
         """The number of writes in progress, by the set that filtered them."""
         self._write_ended = asyncio.Event()
@@ -38,13 +42,21 @@ class Tombstones:
         return GuardedWriter(self, writer, signal)
 
     async def write(self, writer: LogWriter, signal: Signal, body: bytes) -> Accepted:
-        """Pass a request to `writer`, without the items of deleted traces."""
-        traces, removed = self.traces, 0
+        """Pass a request to `writer`, without the deleted items."""
+        traces, removed, reason = self.traces, 0, REJECTION
         self._writes[traces] += 1
         try:
             if traces and traces.mask(candidate_trace_ids(body, signal)).any():
                 body, removed = await asyncio.to_thread(
                     without_traces, body, signal, traces
+                )
+            if signal == "logs" and self.log_queries:
+                body, matched = await asyncio.to_thread(
+                    without_matches, body, self.log_queries
+                )
+                removed, reason = (
+                    removed + matched,
+                    REJECTION if removed else _LOG_REJECTION,
                 )
             accepted = await writer.write_protobuf(body)
         finally:
@@ -58,7 +70,7 @@ class Tombstones:
         return replace(
             accepted,
             rejected_spans=accepted.rejected_spans + removed,
-            rejected_because=accepted.rejected_because or REJECTION,
+            rejected_because=accepted.rejected_because or reason,
         )
 
 

@@ -59,6 +59,12 @@ class SharedStore(Protocol):
     async def exports_metrics(self) -> bool:
         """Return whether this stack is the one that reports the store's span metrics."""
 
+    def declare_forwarding(self) -> None:
+        """Tell the other stacks that this receiver's exporters copy data elsewhere."""
+
+    async def has_forwarding_receivers(self) -> bool:
+        """Return whether any stack has called `declare_forwarding` and run within a day."""
+
 
 def damaged_files(store: Store) -> Mapping[str, int]:
     """Return the number of files missing from query results, by signal."""

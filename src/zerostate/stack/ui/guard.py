@@ -172,11 +172,12 @@ class AccessGuard:
             return PlainTextResponse(_FORBIDDEN_ORIGIN, 403)
         if self._needed(request) == "notify" and (problem := _forgery_problem(request)):
             return PlainTextResponse(problem, 403)
-        if self._tokens is not None:
-            return await self._authenticate(self._tokens, request, host)
-        if self._needed(request) == "delete":
-            return await self._authenticate(self._deletion_tokens, request, host)
-        return self._authorize(request, partial(self._anonymous_denial, request))
+        tokens = self._tokens
+        if tokens is None and self._needed(request) == "delete":
+            tokens = self._deletion_tokens
+        if tokens is None:
+            return self._authorize(request, partial(self._anonymous_denial, request))
+        return await self._authenticate(tokens, request, host)
 
     def _authorize(
         self, request: Request, explain: Callable[[Permission], str], **identity: str

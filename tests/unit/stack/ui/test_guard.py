@@ -333,7 +333,7 @@ async def test_open_guard_rejects_cross_origin_requests() -> None:
     ],
 )
 async def test_deletion_needs_a_token_although_queries_do_not(
-    secret: str, permission: Permission, status: int, peer: str, is_open: bool
+    secret: str, permission: Permission, status: int, peer: str, *, is_open: bool
 ) -> None:
     guard = AccessGuard(
         PlainTextResponse("let in"),

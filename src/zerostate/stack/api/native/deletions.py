@@ -7,7 +7,7 @@ import asyncio
 import json
 import logging
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, final
@@ -34,6 +34,8 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.deletion import Deleter
 from zerostate.stack.deletion.deleter import Progress
 from zerostate.stack.deletion.preview import matching_traces
+from zerostate.stack.deletion.remainders import forwarded_copies, other_mentions
+from zerostate.stack.pipelines.components import Pipeline
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.store import LogQuery, Store, TraceQuery
 from zerostate.stack.store.capabilities.erasure import (
@@ -75,12 +77,14 @@ class DeletionsApi:
         running: RunningSpans,
         deleter: Deleter | None,
         unsearched_files: Callable[[], list[str]],
+        pipelines: Sequence[Pipeline] = (),
     ) -> None:
         """`deleter` is None in a read-only stack."""
         self._store = store
         self._running = running
         self._deleter = deleter
         self._unsearched_files = unsearched_files
+        self._pipelines = pipelines
         # A preview occupies a query thread for minutes.
         self._preview_slot = asyncio.Lock()
 
@@ -124,10 +128,27 @@ class DeletionsApi:
         return self._preview(
             dict.fromkeys(ids, 1),
             [summarise(t, with_root_duration=False) for t in sample],
+            await forwarded_copies(self._store, self._pipelines, ("traces", "logs")),
         )
 
     async def _preview_logs(self, request: Request) -> Response:
         params = await _parameters(request, _LOG_FILTERS)
+        query = await self._log_query(params)
+        remaining = await forwarded_copies(self._store, self._pipelines, ("logs",))
+        async with self._preview_slot:
+            try:
+                matches = await self._store.eraser.find_logs(query, MAX_KEYS + 1)
+                # With further filters, the aim is not to erase the text everywhere.
+                if params.keys() == {"words"}:
+                    remaining += await other_mentions(
+                        self._store, self._running, query.words, PREVIEW_TIMEOUT_S
+                    )
+            except QueryDeadlineError as error:
+                raise _timeout() from error
+        sample = list(map(log_json, matches.sample))
+        return self._preview(matches.counts, sample, remaining)
+
+    async def _log_query(self, params: QueryParams) -> LogQuery:
         start_ns, end_ns = self._range_ns(params)
         filters = QueryParams({k: v for k, v in params.items() if k not in _TIMES})
         query = replace(
@@ -151,12 +172,7 @@ class DeletionsApi:
         if text := params.get("traceId"):
             trace_id = await find_trace_id(self._store.reader, "traceId", text)
             query = replace(query, trace_id=trace_id)
-        async with self._preview_slot:
-            try:
-                matches = await self._store.eraser.find_logs(query, MAX_KEYS + 1)
-            except QueryDeadlineError as error:
-                raise _timeout() from error
-        return self._preview(matches.counts, list(map(log_json, matches.sample)))
+        return replace(query, searches_attributes=True)
 
     def _range_ns(self, params: QueryParams) -> tuple[int, int]:
         """Parse the time range. Unlike in a search, both ends are open by default."""
@@ -174,7 +190,9 @@ class DeletionsApi:
             )
         return start_ns, end_ns
 
-    def _preview(self, counts: dict[bytes, int], sample: list[Any]) -> Response:
+    def _preview(
+        self, counts: dict[bytes, int], sample: list[Any], remaining: list[str]
+    ) -> Response:
         keys = list(counts)[:MAX_KEYS]
         return json_response(
             DeletionPreview(
@@ -183,11 +201,12 @@ class DeletionsApi:
                 truncated=len(counts) > MAX_KEYS,
                 sample=sample,
                 unsearched=self._unsearched_files(),
+                remaining=remaining,
             )
         )
 
     async def _delete(self, request: Request) -> Response:
-        body = await _json_object(request, ("traces", "logs", "history"))
+        body = await _json_object(request, ("traces", "logs", "history", "logFilters"))
         deletion = Deletion(_keys(body, "traces"), _keys(body, "logs"))
         if not isinstance(erases_history := body.get("history", False), bool):
             raise InvalidQueryError("'history' must be true or false")
@@ -200,6 +219,10 @@ class DeletionsApi:
         await self._store.eraser.authorise(deletion)
         intent = self._deleter.new_intent(deletion)
         intent.erases_history = erases_history
+        if "logFilters" in body:
+            query = await self._log_query(_log_filters(body["logFilters"]))
+            end_ns = min(query.end_ns, intent.requested_ns)
+            intent.late_logs = replace(query, end_ns=end_ns)
 
         def audit(outcome: str) -> None:
             record_deletion(
@@ -283,8 +306,18 @@ async def _json_object(request: Request, names: tuple[str, ...]) -> dict[str, ob
 
 
 async def _parameters(request: Request, names: tuple[str, ...]) -> QueryParams:
+    return _as_parameters(await _json_object(request, names))
+
+
+def _log_filters(filters: object) -> QueryParams:
+    if not isinstance(filters, dict) or filters.keys() - set(_LOG_FILTERS):
+        raise InvalidQueryError("'logFilters' must be the body of a preview of logs")
+    return _as_parameters(filters)
+
+
+def _as_parameters(document: dict[str, object]) -> QueryParams:
     params = {}
-    for name, value in (await _json_object(request, names)).items():
+    for name, value in document.items():
         text = json.dumps(value) if isinstance(value, dict | int) else value
         if not isinstance(text, str) or not text.strip():
             raise InvalidQueryError(f"'{name}' must be a non-empty string")

@@ -424,6 +424,7 @@ class DeletionPreview(TypedDict):
     truncated: bool
     sample: list[dict[str, object]]
     unsearched: list[str]
+    remaining: NotRequired[list[str]]
 
 
 class DeletionStatus(TypedDict):

@@ -1,6 +1,6 @@
 """The interface for deleting traces and log records from a store's files."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol, final
 
@@ -99,6 +99,15 @@ class Eraser(Protocol):
 
     async def find_logs(self, query: LogQuery, limit: int) -> LogMatches:
         """Return all records that match `query`, or those with the first `limit` keys.
+
+        Raises:
+            QueryDeadlineError: The query timed out.
+        """
+
+    async def find_metrics(
+        self, words: Sequence[str], limit: int, timeout_s: float
+    ) -> list[str]:
+        """Return up to `limit` sorted names of metrics with all `words` in a point's attributes.
 
         Raises:
             QueryDeadlineError: The query timed out.

@@ -4,7 +4,7 @@ A lightweight ``DELETE`` would only hide the rows. The server keeps the text of 
 so they contain only ids and hashes.
 """
 
-# ruff: noqa: S608  # statements contain only our own names, numbers and hex digits
+# ruff: noqa: S608  # statements contain only our own names, numbers, hex digits and escaped words
 
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
@@ -31,7 +31,7 @@ from zerostate.stack.store.clickhouse.client import (
 )
 from zerostate.stack.store.clickhouse.intervals import around, started_in
 from zerostate.stack.store.clickhouse.layout import quoted
-from zerostate.stack.store.clickhouse.logs import LogsTable
+from zerostate.stack.store.clickhouse.logs import LogsTable, attributes_condition
 from zerostate.stack.store.clickhouse.metrics import MINUTE
 from zerostate.stack.store.clickhouse.mutations import Mutations
 from zerostate.stack.store.clickhouse.periods import periods_of
@@ -104,6 +104,12 @@ class ClickHouseEraser:
         page = await self._logs.find(replace(query, limit=SAMPLE_SIZE))
         return LogMatches(counts, page.logs)
 
+    async def find_metrics(
+        self, words: Sequence[str], limit: int, timeout_s: float
+    ) -> list[str]:
+        names = await asyncio.to_thread(self._metric_names, words, timeout_s)
+        return sorted(names)[:limit]
+
     async def locate(self, deletion: Deletion) -> frozenset[int]:
         return await asyncio.to_thread(self._minutes_of, deletion)
 
@@ -166,6 +172,27 @@ class ClickHouseEraser:
             monotonic() + query.timeout_s,
         )
         return {bytes.fromhex(key): count for key, count in rows}
+
+    def _metric_names(self, words: Sequence[str], timeout_s: float) -> set[str]:
+        terms = []
+        for word in words:
+            in_point = attributes_condition("Attributes", word).sql("clickhouse")
+            in_exemplar = attributes_condition("filtered", word).sql("clickhouse")
+            terms.append(
+                f"({in_point} OR arrayExists(filtered -> {in_exemplar}, "
+                "Exemplars.FilteredAttributes))"
+            )
+        tables = map(metric_schema.table_name, metric_schema.COLUMNS)
+        deadline_s = monotonic() + timeout_s
+        return {
+            name
+            for table in filter(self._columns, tables)
+            for (name,) in self._client.rows(
+                f"SELECT DISTINCT MetricName FROM {self._schema.table(table)} "
+                f"WHERE {' AND '.join(terms)}",
+                deadline_s,
+            )
+        }
 
     def _log_key(self) -> str:
         has_events = "EventName" in self._columns(LOGS)

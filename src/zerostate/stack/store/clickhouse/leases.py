@@ -56,6 +56,11 @@ ORDER BY argMax(Since, Renewed), Holder LIMIT 1
 """)  # noqa: S608  # our own names
         return holders == [(self._id,)] if holders else if_vacant
 
+    def has_had_candidates(self) -> bool:
+        """Return whether any stack has declared itself within the table's TTL of a day."""
+        query = f"SELECT 1 FROM {self._table} WHERE Role = '{self._role}' LIMIT 1"  # noqa: S608  # our own names
+        return bool(self._client.rows(query))
+
     def release(self) -> None:
         """Withdraw the candidacy. If that fails, it expires."""
         if time.monotonic() - self._renewed_s < LEASE_S:

@@ -349,8 +349,10 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
             exp.or_(*(contains(_attribute(key), text) for key in EXCEPTION_KEYS))
         )
     message = "if(empty(Body), EventName, Body)" if "EventName" in columns else "Body"
-    terms += (_mentions(message, word) for word in query.words)
-    terms += (exp.not_(_mentions(message, word)) for word in query.excluded_words)
+    terms += (_has_word(query, message, word) for word in query.words)
+    terms += (
+        exp.not_(_has_word(query, message, word)) for word in query.excluded_words
+    )
     terms += (exp.or_(_has_attribute([tag]), _has_field(tag)) for tag in query.tags)
     if environments := environment_tags(query):
         terms.append(_has_attribute(environments))
@@ -389,6 +391,24 @@ def _matches(text: exp.Expr, pattern: str) -> exp.Expr:
 
 def _attribute(key: str) -> exp.Expr:
     return exp.Bracket(this=exp.column("LogAttributes"), expressions=[exp.convert(key)])
+
+
+def _has_word(query: LogQuery, message: str, word: str) -> exp.Expr:
+    in_message = _mentions(message, word)
+    if not query.searches_attributes:
+        return in_message
+    return exp.or_(in_message, attributes_condition("LogAttributes", word))
+
+
+def attributes_condition(attributes: str, word: str) -> exp.Expr:
+    """Return the condition for `word` in the map `attributes`, or in its origin's values."""
+    texts = (
+        f"arrayConcat(mapKeys({attributes}), mapValues({attributes}), "
+        "mapValues(ResourceAttributes), mapValues(ScopeAttributes))"
+    )
+    # Nested values are JSON, which may escape any character.
+    match = _matches(exp.column("text"), escaped_word_pattern(word)).sql("clickhouse")
+    return exp.Var(this=f"arrayExists(text -> {match}, {texts})")
 
 
 def _mentions(message: str, word: str) -> exp.Expr:

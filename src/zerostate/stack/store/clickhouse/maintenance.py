@@ -39,13 +39,17 @@ class Maintenance:
         """The reason why the last probe of the server failed, or an empty string."""
 
         self.only_probes = False
-        """Whether `run` takes no lease, and leaves the views to other stacks."""
+        """Whether `run` takes no role, and leaves the views to other stacks."""
+
+        self.is_forwarding = False
+        """Whether to tell other stacks that this one's exporters copy data elsewhere."""
 
         self._client = client
         self._views = views
         self._rollups = Rollups(client, schema, views)
         self._refresher = Lease(client, schema.table(LEASES), "rollups")
         self._exporter = Lease(client, schema.table(LEASES), "metrics")
+        self._forwarder = Lease(client, schema.table(LEASES), "forwarding")
         self._scraped_s = self._expired_s = self._created_s = -inf
         self._is_closed = False
 
@@ -72,6 +76,10 @@ class Maintenance:
             return True
         self._exporter.renew()
         return self._exporter.is_held(if_vacant=True)
+
+    def has_forwarding_receivers(self) -> bool:
+        """Return whether a stack that `is_forwarding` has run recently. Blocks."""
+        return self._views.exist and self._forwarder.has_had_candidates()
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -142,6 +150,10 @@ class Maintenance:
             # `step` reports the same failures.
             with suppress(ZeroStateError):
                 await asyncio.to_thread(self._renew)
+        if self.is_forwarding and not self.problem:
+            # The table is missing until the evaluating stack has created the views.
+            with suppress(ZeroStateError):
+                await asyncio.to_thread(self._forwarder.renew)
 
     def _probe(self) -> str:
         try:

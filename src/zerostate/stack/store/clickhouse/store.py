@@ -137,6 +137,12 @@ class ClickHouseStore:
     async def exports_metrics(self) -> bool:
         return await asyncio.to_thread(self.maintenance.exports_metrics)
 
+    def declare_forwarding(self) -> None:
+        self.maintenance.is_forwarding = True
+
+    async def has_forwarding_receivers(self) -> bool:
+        return await asyncio.to_thread(self.maintenance.has_forwarding_receivers)
+
     async def aclose(self) -> None:
         """Wait for writes in flight, then close the connection. Idempotent."""
         await self._writes.aclose()

@@ -168,7 +168,7 @@ def _mentions(row: StoredSpan, search: TextSearch) -> bool:
 
 def values_contain(attributes: Attributes, text: str) -> bool:
     """Return whether a value contains the lower-case `text`, in any case."""
-    parts = (part for _, value in attributes for part in _strings_in(value))
+    parts = (part for _, value in attributes for part in strings_in(value))
     return any(text in part.lower() for part in parts)
 
 
@@ -179,18 +179,19 @@ def _searchable_strings(row: StoredSpan) -> Iterator[str]:
     for event in span.events:
         yield event.name
     for attributes in (span.attributes, *(event.attributes for event in span.events)):
-        yield from _strings_in(ValueMap(attributes))
+        yield from strings_in(ValueMap(attributes))
 
 
-def _strings_in(value: AnyValue) -> Iterator[str]:
+def strings_in(value: AnyValue) -> Iterator[str]:
+    """Yield the keys and scalars in `value`, as a text search sees them."""
     match value:
         case ValueMap(entries):
             for key, item in entries:
                 yield key
-                yield from _strings_in(item)
+                yield from strings_in(item)
         case tuple():
             for item in value:
-                yield from _strings_in(item)
+                yield from strings_in(item)
         case bytes():
             yield attribute_text(value)
         case _:

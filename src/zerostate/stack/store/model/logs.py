@@ -50,6 +50,8 @@ class LogQuery:
             case-insensitive. A template also matches with its values filled in, and
             JSON without its escapes.
         excluded_words: Substrings that it must not contain, likewise.
+        searches_attributes: Both kinds of words also match the record's attributes, and
+            the values of its resource's and scope's.
         logger: The name of the logger; empty disables the filter.
         tags: Conditions on record, resource or scope attributes, or on nested fields.
         resource: A resource of a stored record. A match has the same attributes, in any
@@ -73,6 +75,7 @@ class LogQuery:
     severity_min: int = 0
     words: tuple[str, ...] = ()
     excluded_words: tuple[str, ...] = ()
+    searches_attributes: bool = False
     logger: str = ""
     tags: tuple[TagCondition, ...] = ()
     resource: Resource | None = None

@@ -3,7 +3,7 @@
 import asyncio
 import heapq
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
@@ -14,6 +14,7 @@ from typing import Any, Final, final
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from sqlglot import exp
 
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.store.capabilities.erasure import (
@@ -23,6 +24,7 @@ from zerostate.stack.store.capabilities.erasure import (
     LogMatches,
 )
 from zerostate.stack.store.model.logs import LogQuery, StoredLog
+from zerostate.stack.store.queries.backend import SPANS
 from zerostate.stack.store.segments.format.log_readings import (
     trace_ids_of,
     with_readings,
@@ -37,6 +39,10 @@ from zerostate.stack.store.segments.logs.log_search import LogConditions, LogSna
 from zerostate.stack.store.segments.logs.log_store import LogStore
 from zerostate.stack.store.segments.logs.stored_logs import stored_logs
 from zerostate.stack.store.segments.read.table_rows import columns_at
+from zerostate.stack.store.segments.read.text_search import (
+    attributes_condition,
+    exemplars_condition,
+)
 from zerostate.stack.store.segments.substore import Substore
 from zerostate.stack.store.segments.write.catalog_file import repair_command
 from zerostate.stack.store.segments.write.quarantine import Quarantine
@@ -77,6 +83,13 @@ class SegmentEraser:
     async def find_logs(self, query: LogQuery, limit: int) -> LogMatches:
         find = partial(_find_logs, query=query, limit=limit)
         return await self._logs.run_query(LogSnapshot, find, LogMatches({}, ()))
+
+    async def find_metrics(
+        self, words: Sequence[str], limit: int, timeout_s: float
+    ) -> list[str]:
+        find = partial(_find_metrics, words=words, deadline_s=monotonic() + timeout_s)
+        names = await self._metrics.run_query(LogSnapshot, find, set())
+        return sorted(names)[:limit]
 
     async def authorise(self, deletion: Deletion) -> None:
         """Do nothing: the stack owns its files."""
@@ -236,6 +249,22 @@ def _find_logs(snapshot: LogSnapshot, query: LogQuery, limit: int) -> LogMatches
                 if len(counts) == limit:
                     return LogMatches(counts, tuple(sample))
     return LogMatches(counts, tuple(sample))
+
+
+def _find_metrics(
+    snapshot: LogSnapshot, words: Sequence[str], deadline_s: float
+) -> set[str]:
+    query, names = exp.select("name").distinct().from_(SPANS), set[str]()
+    for segment in snapshot.segments:
+        terms = (
+            exp.or_(
+                attributes_condition(word, [segment.labels]), exemplars_condition(word)
+            )
+            for word in words
+        )
+        rows = snapshot.engine.rows([segment], exp.and_(*terms), query, deadline_s)
+        names.update(name for (name,) in rows)
+    return names
 
 
 def _log_key(names: list[str], row: tuple[Any, ...]) -> bytes:

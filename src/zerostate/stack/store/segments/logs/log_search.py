@@ -48,6 +48,7 @@ from zerostate.stack.store.segments.logs.structured_logs import (
     inspect_bodies,
 )
 from zerostate.stack.store.segments.read.tag_filter import TagFilter
+from zerostate.stack.store.segments.read.text_search import attributes_condition
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.trace_analysis.reading.log_fields import OBJECT_START
 
@@ -191,15 +192,22 @@ class LogConditions:
             terms.append(_has_exception(segments))
         if query.exception_text:
             terms.append(_exception_contains(segments, query.exception_text))
-        terms += (_mentions(segments, word) for word in query.words)
+        terms += (self._has_word(segments, word) for word in query.words)
         for word in query.excluded_words:
             terms.append(
-                exp.not_(call("coalesce", _mentions(segments, word), exp.false()))
+                exp.not_(call("coalesce", self._has_word(segments, word), exp.false()))
             )
         terms += (
             exp.or_(*(t.condition(segments) for t in each)) for each in self._filters
         )
         return exp.and_(*terms)
+
+    def _has_word(self, segments: Sequence[Segment], word: str) -> exp.Expr:
+        in_message = _mentions(segments, word)
+        if not self._query.searches_attributes:
+            return in_message
+        labels = [segment.labels for segment in segments]
+        return exp.or_(in_message, attributes_condition(word, labels))
 
     def matches_attributes(self, log: StoredLog) -> bool:
         resource = self._resource

@@ -1,4 +1,4 @@
-"""The DuckDB condition for a `TextSearch`."""
+"""The DuckDB conditions for a `TextSearch`, and for text in attributes."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -9,6 +9,7 @@ from sqlglot import exp
 
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.evaluation.values import values_contain
+from zerostate.stack.store.model.log_patterns import escaped_word_pattern
 from zerostate.stack.store.queries.expressions import call, not_null
 from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
 from zerostate.stack.store.segments.format.segment_metadata import SegmentLabels
@@ -44,6 +45,38 @@ def text_condition(search: TextSearch, labels: Sequence[SegmentLabels]) -> exp.E
     return or_false(exp.or_(*terms, copy=False))
 
 
+def attributes_condition(word: str, labels: Sequence[SegmentLabels]) -> exp.Expr:
+    """Return a non-null condition for the log records or data points that have `word`.
+
+    It searches their attributes, and the values of their resource's and scope's.
+    """
+    text = word.lower()
+    terms = [
+        *_in_attribute_columns(text, labels),
+        _json_contains(exp.column(OVERFLOW), text),
+        _in_origin(exp.column("resource"), text),
+        _in_origin(exp.column("scope"), text),
+    ]
+    # A string may hold JSON, in which the letters of a name are often escaped.
+    pattern = exp.convert(escaped_word_pattern(word))
+    names = {name for each in labels for name in each.columns.values}
+    for name in (OVERFLOW, *sorted(n for n in names if n.endswith((":s", ":j")))):
+        value = exp.cast(exp.column(name, quoted=True), "VARCHAR")
+        has_escapes = call("contains", value, exp.convert("\\"))
+        terms.append(exp.and_(has_escapes, call("regexp_matches", value, pattern)))
+    return or_false(exp.or_(*terms, copy=False))
+
+
+def exemplars_condition(word: str) -> exp.Expr:
+    """Return a non-null condition for the data points with `word` in an exemplar."""
+
+    def in_exemplar(exemplar: exp.Expr) -> exp.Expr:
+        attributes = call("struct_extract", exemplar, exp.convert("attributes"))
+        return _json_contains(attributes, word.lower())
+
+    return or_false(any_of(exp.column("exemplars"), in_exemplar))
+
+
 def _in_attribute_columns(
     text: str, labels: Sequence[SegmentLabels]
 ) -> Iterator[exp.Expr]:
@@ -68,9 +101,14 @@ def _in_resources(text: str, labels: Sequence[SegmentLabels]) -> Iterator[exp.Ex
     if matching:
         yield column.isin(*map(exp.convert, matching))
     if not all(each.resources.is_complete for each in labels):
-        values = call("json_extract", column, exp.convert("$.attributes.*"))
-        in_values = _json_contains(call("to_json", values), text)
-        yield exp.case().when(_json_contains(column, text), in_values)
+        yield _in_origin(column, text)
+
+
+def _in_origin(column: exp.Expr, text: str) -> exp.Expr:
+    """Return the condition for the attribute values of a resource or a scope."""
+    values = call("json_extract", column, exp.convert("$.attributes.*"))
+    in_values = _json_contains(call("to_json", values), text)
+    return exp.case().when(_json_contains(column, text), in_values)
 
 
 def _may_be_unquoted(text: str) -> bool:
