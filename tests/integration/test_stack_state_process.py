@@ -12,7 +12,7 @@ import pytest
 from kit.processes.stack import StackProcess
 from zerostate.cli.main import main
 from zerostate.stack.access.token_file import add_token
-from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
+from zerostate.stack.access.tokens import INACTIVE_TOKENS_FILE, TOKENS_FILE, Tokens
 from zerostate.stack.alerts.notifications import Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
 
@@ -84,8 +84,36 @@ def test_backup_without_local_traces_has_tokens_and_alert_state(tmp_path, capsys
     queue_notification(data)
     assert main(["backup", str(copy), "--data", str(data), "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["has_traces"] is False
+    assert main(["token", "restore", "anna", "--data", str(copy)]) == 0
     assert Tokens(copy / TOKENS_FILE).find(secret).name == "anna"
     assert queued(copy) == [NOTIFICATION]
+
+
+def test_restored_backup_accepts_only_restored_tokens(tmp_path, capsys):
+    data, first, copy = tmp_path / "data", tmp_path / "first", tmp_path / "copy"
+    secrets = [add_token(data, name, ["read"]) for name in ("kept", "revoked")]
+    assert main(["backup", str(first), "--data", str(data)]) == 0
+    # Inactive tokens survive a further backup.
+    assert main(["backup", str(copy), "--data", str(first)]) == 0
+
+    def token(*words):
+        return main(["token", *words, "--data", str(copy)])
+
+    with StackProcess(copy, env={"ZEROSTATE_REQUIRE_TOKENS": "1"}) as stack:
+
+        def statuses():
+            url = f"{stack.ready['ui']}/api/services"
+            headers = [{}, *({"Authorization": f"Bearer {s}"} for s in secrets)]
+            return [httpx.get(url, headers=each).status_code for each in headers]
+
+        assert statuses() == [401, 401, 401]
+        assert token("restore", "kept", "unknown") == 2
+        assert token("restore", "kept") == token("list") == 0
+        assert "revoked (inactive)" in capsys.readouterr().out
+        assert statuses() == [401, 200, 401]
+        assert token("revoke", "kept") == token("revoke", "revoked") == 0
+        assert token("restore", "kept") == token("restore", "revoked") == 2
+        assert "zerostate token restore" in stack.end()[1]
 
 
 def test_backup_rolls_back_unfinished_alert_transaction(tmp_path):
@@ -108,7 +136,7 @@ def test_backup_reports_damaged_alert_state_and_lost_catalog(tmp_path, capsys):
     add_token(data, "anna", ["read"])
     (data / "alerts.db").write_bytes(b"damaged" * 100)
     assert main(["backup", str(tmp_path / "a"), "--data", str(data)]) == 3
-    assert [path.name for path in (tmp_path / "a").iterdir()] == [TOKENS_FILE]
+    assert [path.name for path in (tmp_path / "a").iterdir()] == [INACTIVE_TOKENS_FILE]
     (data / "000000000001.parquet").touch()
     assert main(["backup", str(tmp_path / "b"), "--data", str(data)]) != 0
     assert "is missing; run" in capsys.readouterr().err

@@ -248,12 +248,13 @@ def backup(
     Copies traces, logs, incidents, tokens, saved destinations, alert and triage state,
     and retention options. Use 'zerostate up --read-only --data DIR' to open the backup
     without modifying it. If traces are in ClickHouse, only the other data in the data
-    directory is copied.
+    directory is copied. Its tokens are inactive until 'zerostate token restore'.
 
     Exit code: 0 complete, 3 failed or incomplete. If files are damaged, the intact
     data is still copied.
     """
-    from zerostate.stack.access.tokens import TOKENS_FILE
+    from zerostate.stack.access.token_file import back_up_tokens
+    from zerostate.stack.access.tokens import INACTIVE_TOKENS_FILE, TOKENS_FILE
     from zerostate.stack.alerts.saved_destinations import DESTINATIONS_FILE
     from zerostate.stack.alerts.state_backup import copy_alert_state
     from zerostate.stack.alerts.state_store import STATE_FILE_NAME
@@ -271,13 +272,15 @@ def backup(
             source,
             to.absolute(),
             (
-                TOKENS_FILE,
                 RETENTION_FILE,
                 TRIAGE_FILE,
                 DESTINATIONS_FILE,
                 *(p.name for p in intent_files(source)),
             ),
             databases={
+                # Either file alone is worth a backup.
+                TOKENS_FILE: back_up_tokens,
+                INACTIVE_TOKENS_FILE: back_up_tokens,
                 STATE_FILE_NAME: copy_alert_state,
                 INCIDENTS_FILE: copy_incidents,
             },

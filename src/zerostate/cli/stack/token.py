@@ -151,10 +151,12 @@ def list_(
 ) -> int:
     """List tokens without their secrets."""
     from zerostate.cli.text import columns
+    from zerostate.stack.access.token_file import inactive_tokens
     from zerostate.stack.access.tokens import TOKENS_FILE, read_tokens
 
     with json_errors(as_json=as_json):
-        tokens = read_tokens(_directory(data) / TOKENS_FILE)
+        inactive = inactive_tokens(_directory(data))
+        tokens = [*read_tokens(_directory(data) / TOKENS_FILE), *inactive]
     if as_json:
         entries = [
             {
@@ -163,13 +165,14 @@ def list_(
                 "created": token.created,
             }
             | ({"expires": token.expiry_text} if token.expires else {})
+            | ({"inactive": True} if token in inactive else {})
             for token in tokens
         ]
         print_json({"tokens": entries})
     elif tokens:
         rows = [
             (
-                token.name,
+                token.name + (" (inactive)" if token in inactive else ""),
                 ", ".join(sorted(token.permissions)),
                 token.created,
                 (token.expiry_text or "never")
@@ -204,4 +207,27 @@ def revoke(
         print_json({"revoked": name})
     else:
         print_text([f"Revoked {name}."])
+    return EXIT_OK
+
+
+@token_app.command()
+def restore(
+    names: Annotated[list[str], argument("NAME", "Names of inactive tokens.")],
+    *,
+    data: StackDataDir = None,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Activate tokens of a restored backup.
+
+    They are inactive at first, because they may have been revoked since the backup.
+    """
+    from zerostate.stack.access.token_file import restore_tokens
+
+    with json_errors(as_json=as_json):
+        restore_tokens(_directory(data), names)
+    if as_json:
+        print_json({"restored": names})
+    else:
+        print_text([f"Restored {', '.join(names)}."])
     return EXIT_OK

@@ -26,6 +26,7 @@ from zerostate.stack.access.tokens import (
     EXTENDED_KEY,
     FLAG_KEYS,
     FORMAT_VERSION,
+    INACTIVE_TOKENS_FILE,
     READ_WRITE,
     TOKENS_FILE,
     Permission,
@@ -81,20 +82,68 @@ def add_token(
 
 
 def revoke_token(data_dir: Path, name: str) -> None:
-    """Revoke a token. A running stack rejects it within a second.
+    """Revoke a token, which may be inactive. A running stack rejects it within a second.
 
     Raises:
         ConfigError: The token does not exist, or the file cannot be updated.
     """
     with _locked(data_dir) as path:
-        tokens = read_tokens(path)
-        remaining = [token for token in tokens if token.name != name]
-        if len(remaining) == len(tokens):
-            names = ", ".join(token.name for token in tokens[:20]) or "none"
+        files = {e: read_tokens(e) for e in (data_dir / INACTIVE_TOKENS_FILE, path)}
+        names = [token.name for tokens in files.values() for token in tokens]
+        if name not in names:
             raise ConfigError(
-                f"{path}: unknown token {name[:80]}; existing tokens: {names}"
+                f"{path}: unknown token {name[:80]}; existing tokens: "
+                f"{', '.join(names[:20]) or 'none'}"
             )
-        _write(path, remaining)
+        for file, tokens in files.items():
+            remaining = [token for token in tokens if token.name != name]
+            if len(remaining) < len(tokens):
+                _write(file, remaining)
+
+
+def back_up_tokens(source: Path, to: Path) -> dict[Path, str]:
+    """Copy the tokens of a data directory as inactive ones; return the unreadable files."""
+    by_name: dict[str, Token] = {}
+    damaged = {}
+    for path in (source / INACTIVE_TOKENS_FILE, source / TOKENS_FILE):
+        try:
+            by_name |= {token.name: token for token in read_tokens(path)}
+        except ConfigError:
+            damaged[path] = "unreadable; skipped its tokens"
+    if by_name:
+        _write(to / INACTIVE_TOKENS_FILE, by_name.values())
+    return damaged
+
+
+def inactive_tokens(data_dir: Path) -> list[Token]:
+    """Return the tokens from a backup that are neither restored nor replaced.
+
+    Raises:
+        ConfigError: A token file is unreadable or malformed.
+    """
+    active = {token.name for token in read_tokens(data_dir / TOKENS_FILE)}
+    saved = read_tokens(data_dir / INACTIVE_TOKENS_FILE)
+    return [token for token in saved if token.name not in active]
+
+
+def restore_tokens(data_dir: Path, names: Collection[str]) -> None:
+    """Activate tokens from a backup, either all of `names` or none.
+
+    Raises:
+        ConfigError: A name is not that of an inactive token, or a file cannot be updated.
+    """
+    with _locked(data_dir) as path:
+        inactive = inactive_tokens(data_dir)
+        for name in sorted(set(names) - {token.name for token in inactive}):
+            raise ConfigError(
+                f"{data_dir} has no inactive token {name[:80]}; see `zerostate token list`"
+            )
+        restored = [token for token in inactive if token.name in names]
+        _write(path, (*read_tokens(path), *restored))
+        _write(
+            data_dir / INACTIVE_TOKENS_FILE,
+            (token for token in inactive if token.name not in names),
+        )
 
 
 def restrict_token_file(data_dir: Path) -> None:

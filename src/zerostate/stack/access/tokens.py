@@ -27,6 +27,9 @@ READ_WRITE: Final[frozenset[Permission]] = frozenset({"read", "write"})
 
 TOKENS_FILE: Final = "tokens.json"
 
+INACTIVE_TOKENS_FILE: Final = "tokens-inactive.json"
+"""The tokens in a backup, in the same format. They may have been revoked since."""
+
 FORMAT_VERSION: Final = 1
 
 EXTENDED_KEY: Final = "extended_tokens"

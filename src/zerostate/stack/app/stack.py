@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Final, final
 
 from starlette.types import ASGIApp
@@ -17,7 +18,7 @@ from zerostate._base.platform.memory import total_bytes
 from zerostate._base.sqlite import ensure_temporary_directory
 from zerostate.stack.access.audit import WINDOW_S, AuditLog
 from zerostate.stack.access.local_token import publish_local_token
-from zerostate.stack.access.token_file import restrict_token_file
+from zerostate.stack.access.token_file import inactive_tokens, restrict_token_file
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens
 from zerostate.stack.alerts import WatchedRules
 from zerostate.stack.app.components import Components
@@ -148,6 +149,7 @@ class _Stack:
         listeners: Listeners,
     ) -> None:
         tokens = Tokens(self._config.data_dir / TOKENS_FILE)
+        _warn_of_inactive_tokens(self._config.data_dir)
         urls = self._urls(store, listeners, tokens)
         components = (
             ReceivingComponents(self._config, store, configuration)
@@ -278,6 +280,17 @@ class _Stack:
             os._exit(128 + number)
         self._stopping.set()
         deadline.start()
+
+
+def _warn_of_inactive_tokens(data_dir: Path) -> None:
+    if inactive := inactive_tokens(data_dir):
+        _log.warning(
+            "tokens from a backup are inactive (%d), because they may have been revoked "
+            "since; see `zerostate token list`, and run `zerostate token restore NAME` or "
+            "`zerostate token revoke NAME`, with --data %s",
+            len(inactive),
+            data_dir,
+        )
 
 
 async def _start_grpc(listeners: Listeners, receivers: Receivers) -> None:

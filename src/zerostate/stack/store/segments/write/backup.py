@@ -66,7 +66,7 @@ def back_up(
         others: Additional files to copy if present. Their writers must replace them
             atomically.
         on_copied: Called after each segment.
-        databases: Additional files that are modified in place, each with a function
+        databases: Additional files that cannot be copied byte for byte, each with a function
             that copies it from one directory to another and returns its problems.
 
     Raises:
