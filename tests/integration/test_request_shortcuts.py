@@ -273,6 +273,8 @@ def test_stack_allows_shortcuts_only_without_such_middleware(
     port = replace(
         receiver_ports(StackConfig(data_dir=tmp_path), DEFAULT)[0], **settings
     )
-    receivers.Receivers(Mock(), Mock(), Mock(), Mock(), problem=str).http_app(port)
+    receivers.Receivers(
+        Mock(), Mock(), Mock(), Mock(), reader=Mock(), problem=str
+    ).http_app(port, "")
 
     assert make_app.call_args.kwargs["allows_shortcuts"] == expected

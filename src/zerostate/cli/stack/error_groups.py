@@ -19,6 +19,7 @@ from zerostate.stack.error_groups.schemas import (
     ErrorGroupState,
 )
 from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.reading.example_data import EXAMPLE_ENVIRONMENT
 from zerostate.units import NS_PER_S
 
 PRECISION: Final = {"estimated": "about ", "lower_bound": "at least "}
@@ -136,8 +137,11 @@ def _group_lines(group: ErrorGroup) -> Iterator[str]:
     yield "  " + one_line(
         f"first seen {about}{first} ago{version}, last seen {last} ago"
     )
-    if history and len(history["environments"]) > 1:
-        yield from map(_environment_line, history["environments"])
+    environments = history["environments"] if history else []
+    if len(environments) > 1:
+        yield from map(_environment_line, environments)
+    elif environments and environments[0]["environment"] == EXAMPLE_ENVIRONMENT:
+        yield "  example data; nobody is notified"
     samples = (
         f"trace {s['traceId']}, span {s['spanId']}" for s in group["samples"][:1]
     )

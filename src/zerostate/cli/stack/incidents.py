@@ -20,6 +20,7 @@ from zerostate.stack.comparison.reason_text import describe_query, describe_reas
 from zerostate.stack.comparison.schemas import Reason
 from zerostate.stack.incidents.schemas import Incident, Incidents
 from zerostate.trace_analysis.labels.readable_names import readable_name
+from zerostate.trace_analysis.reading.example_data import EXAMPLE_ENVIRONMENT
 from zerostate.trace_analysis.reading.roles import is_health_check
 
 _MAX_OPERATIONS: Final = 3
@@ -165,6 +166,8 @@ def reason_lines(reasons: Sequence[Reason]) -> Iterator[str]:
 def _lines(incident: Incident) -> Iterator[str]:
     mark = " (minor)" if incident.get("minor") else ""
     yield one_line(incident.get("title", incident["summary"])) + mark
+    if incident["environment"] == EXAMPLE_ENVIRONMENT:
+        yield "  example data; nobody is notified"
     yield from (f"  {one_line(line)}" for line in _details(incident))
     yield from (f"  {line}" for line in reason_lines(incident.get("reasons", [])))
 

@@ -30,7 +30,15 @@ from zerostate.cli.output import print_json, print_lines, print_notes
 from zerostate.cli.progress import Progress
 from zerostate.cli.query import connection_error, open_query
 from zerostate.cli.text import format_count
-from zerostate.cli.trace.record_import import DATA_POINTS, LOG_RECORDS, RecordImport
+from zerostate.cli.trace.example_import import as_example
+from zerostate.cli.trace.receiver_discovery import query_url_of
+from zerostate.cli.trace.record_import import (
+    ALREADY_STORED,
+    DATA_POINTS,
+    LOG_RECORDS,
+    RecordImport,
+)
+from zerostate.cli.trace.stored_records import StoredRecords
 from zerostate.errors import (
     ConfigError,
     InputFileError,
@@ -198,6 +206,25 @@ class SpanSender:
             error.hint = "an import takes its write token from OTEL_EXPORTER_OTLP_HEADERS, not from ZEROSTATE_TOKEN"
         raise error
 
+    def has_example(self, span: Span | None) -> bool:
+        """Return whether the receiver is a stack that has the example's trace of `span`."""
+        if span is None:
+            return False
+        return self._ask(f"/api/zs/example/{span.trace_id.hex()}") == {"stored": True}
+
+    def ui_url(self) -> str:
+        """Return the receiver's claim about the URL of its web UI, or an empty string."""
+        match self._ask("/api/zs/ui"):
+            case {"url": str(url)}:
+                return url
+        return ""
+
+    def _ask(self, path: str) -> object:
+        # Other receivers lack these routes, and the import reports any real failure.
+        with suppress(httpx.HTTPError, ValueError):
+            return self._client.get(self._url.removesuffix(_PATH) + path).json()
+        return None
+
     def _post(self, url: str, request: bytes) -> httpx.Response:
         headers = {"Content-Type": "application/x-protobuf"}
         shown = without_credentials(url)
@@ -264,12 +291,18 @@ def import_files(
     An invalid file does not stop the remaining imports. `url` is the value of
     ``--url``, if set. `shift_to_now` adds one offset to the timestamps of all files, so
     that the latest becomes the current time. Shifted spans cannot be merged, so if the stack
-    at `query_url` already has them, this warns, or rejects the example with `ConfigError`.
+    already has them, this warns. Log records that it has are skipped. The example is marked
+    as such, and is rejected with `ConfigError` if the stack has it. `query_url` is the
+    stack's web UI, unless `endpoint` was chosen separately.
     """
     progress = Progress()
     results: list[ImportedFile] = []
     offset_ns = 0
     with open_sender(endpoint) as sender, progress.shown(), ExitStack() as cleanup:
+        own_url = query_url_of(endpoint, query_url or url, sender.ui_url)
+        query_url = query_url or own_url
+        # Shifted records have new times.
+        known = StoredRecords(own_url) if own_url and not shift_to_now else None
         copies: dict[Path, IO[bytes]] = {}
         if shift_to_now:
             # Finding the offset takes an extra pass, but a pipe can be read only once.
@@ -282,7 +315,8 @@ def import_files(
             stored = [
                 p for p in scans if asyncio.run(_is_stored(query_url, scans[p][1]))
             ]
-            if stored and is_example:
+            firsts = (first for _, first in scans.values())
+            if is_example and (stored or any(map(sender.has_example, firsts))):
                 hint = "choose a longer time range to see it"
                 raise ConfigError("the stack already has the example").with_hint(hint)
             print_notes(f"warning: {p}: its spans will be stored twice" for p in stored)
@@ -296,6 +330,8 @@ def import_files(
                 progress,
                 offset_ns=offset_ns,
                 copy=copies.get(path),
+                is_example=is_example,
+                known=known,
             ):
                 break
     if as_json:
@@ -316,20 +352,22 @@ def import_file(
     *,
     offset_ns: int = 0,
     copy: IO[bytes] | None = None,
+    is_example: bool = False,
+    known: StoredRecords | None = None,
 ) -> bool:
     """Send one file and record the result in `imported`; return False if the receiver failed.
 
     `copy`, if given, is read instead of the file.
     """
-    logs, points = (
-        RecordImport(signal, sender.send, imported.left_out)
-        for signal in (LOG_RECORDS, DATA_POINTS)
-    )
+    only_new = known.only_new if known else list
+    logs = RecordImport(LOG_RECORDS, sender.send, imported.left_out, only_new)
+    points = RecordImport(DATA_POINTS, sender.send, imported.left_out)
 
     def batches() -> Iterator[TraceBatch]:
         try:
             for original in _read(imported.path, copy):
                 portion = shifted(original, offset_ns)
+                portion = as_example(portion) if is_example else portion
                 imported.add(portion)
                 logs.add(portion.logs)
                 points.add(portion.metrics)
@@ -353,11 +391,17 @@ def import_file(
     finally:
         imported.log_count, imported.point_count = logs.count, points.count
     if imported.failure is None and imported.is_empty:
-        if error := logs.error or points.error:
-            imported.failure = failure_of(error)
-        else:
-            imported.fail(TraceFileError("no spans or log records were imported"))
+        _fail_if_nothing_is_stored(imported, logs.error or points.error)
     return True
+
+
+def _fail_if_nothing_is_stored(
+    imported: ImportedFile, error: QueryError | None
+) -> None:
+    if error:
+        imported.failure = failure_of(error)
+    elif (LOG_RECORDS.noun, ALREADY_STORED) not in imported.left_out:
+        imported.fail(TraceFileError("no spans or log records were imported"))
 
 
 def _scan(path: Path, copy: IO[bytes] | None) -> tuple[int, Span | None]:

@@ -13,6 +13,8 @@ _BATCH_BYTES: Final = 1 << 20
 _BATCH_RECORDS: Final = 500
 """Records per batch, chosen to keep requests below the 4 MiB limit."""
 
+ALREADY_STORED: Final = "already stored"
+
 
 class RecordSignal(NamedTuple):
     noun: str
@@ -36,11 +38,13 @@ class RecordImport:
     Attributes:
         send: Sends a request to a path, and returns the rejected count and the reason.
         left_out: The file's counts of skipped items, which this import updates.
+        only_new: Returns the records of a batch that the receiver does not have yet.
     """
 
     signal: RecordSignal
     send: Callable[[bytes, str], tuple[int, str]]
     left_out: Counter[tuple[str, str]]
+    only_new: Callable[[Sequence[Any]], list[Any]] = list
     count: int = 0
     error: QueryError | None = None
     _records: list[Any] = field(default_factory=list)
@@ -54,7 +58,10 @@ class RecordImport:
                 self.flush()
 
     def flush(self) -> None:
-        records, self._records, self._size_bytes = self._records, [], 0
+        batch, self._records, self._size_bytes = self._records, [], 0
+        records = self.only_new(batch) if batch else []
+        if copies := len(batch) - len(records):
+            self.left_out[self.signal.noun, ALREADY_STORED] += copies
         if not records:
             return
         rejected, reason = len(records), ""

@@ -46,6 +46,7 @@ from zerostate.stack.alerts.states import State
 from zerostate.stack.alerts.topics import TOPICS, News
 from zerostate.stack.alerts.unrouted import Unrouted
 from zerostate.stack.alerts.watched_file import WatchedRules
+from zerostate.stack.alerts.without_example import without_example
 from zerostate.stack.running import RunningSpans, StateReader
 from zerostate.stack.server.availability import Availability
 from zerostate.stack.server.periodic import PERIODIC
@@ -135,7 +136,7 @@ class Alerting:
         self._is_first = True
         self._resumed_ns = dict(self.state_store.checked_ns)
         self._first_checks_ns: dict[str, int] = {}
-        self._reader = adapt_reader(reader)
+        self._reader = without_example(adapt_reader(reader))
         self._running = RunningSpans(clock) if running is None else running
         self._started_ns = self._clock.wall_ns()
         self._last_ns: dict[Group, int] = {}

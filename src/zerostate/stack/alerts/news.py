@@ -21,6 +21,7 @@ from zerostate.stack.alerts.notifications import (
 )
 from zerostate.stack.alerts.states import Alert, State
 from zerostate.stack.server.availability import Availability
+from zerostate.trace_analysis.reading.example_data import EXAMPLE_ENVIRONMENT
 from zerostate.units import NS_PER_S
 
 RECENT_NS: Final = 600 * NS_PER_S
@@ -79,7 +80,7 @@ class Announcer:
 
     def admit(self, labels: Mapping[str, str], check: Check) -> bool:
         """Return whether to report an item. Beyond the limit, say so once per period."""
-        if self.is_silenced(labels):
+        if self.is_silenced(labels) or labels.get("environment") == EXAMPLE_ENVIRONMENT:
             return False
         key = name, environment = labels[NAME_LABEL], labels.get("environment", "")
         now_ns, times_ns = check.now_ns, self._reported_ns[key]

@@ -112,6 +112,7 @@ class WritePath:
             self._entry,
             tokens,
             self.pipelines,
+            reader=self._store.reader,
             # A read-only stack is healthy, but its receivers are not ready.
             problem=(lambda: READ_ONLY) if self._config.read_only else self.problem,
             max_connections=descriptors.for_connections,

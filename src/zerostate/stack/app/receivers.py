@@ -11,6 +11,7 @@ from zerostate.stack.access.certificates import Certificates
 from zerostate.stack.access.client_info import set_client
 from zerostate.stack.access.ingest_auth import Authenticator, TokenAuthenticator
 from zerostate.stack.access.tokens import Tokens
+from zerostate.stack.app.import_routes import import_routes
 from zerostate.stack.app.ports import ReceiverPort
 from zerostate.stack.collector import (
     GrpcReceiver,
@@ -31,7 +32,7 @@ from zerostate.stack.pipelines.receivers.otlp import HttpSettings
 from zerostate.stack.pipelines.receivers.zipkin import ZipkinSettings
 from zerostate.stack.running import RunningIntake
 from zerostate.stack.server.http_options import with_http_options
-from zerostate.stack.store import Writer
+from zerostate.stack.store import Reader, Writer
 
 
 @final
@@ -45,6 +46,7 @@ class Receivers:
         tokens: Tokens,
         pipelines: Pipelines,
         *,
+        reader: Reader,
         problem: Callable[[], str],
         max_connections: int | None = None,
     ) -> None:
@@ -61,11 +63,12 @@ class Receivers:
         self._pipelines = pipelines
         pipelines.on_logs_stored = ingest.ledger.store_logs
         self._tokens = tokens
+        self._reader = reader
         self._problem = problem
         self._max_connections = max_connections
         self._grpc_receivers: Final[list[GrpcReceiver]] = []
 
-    def http_app(self, port: ReceiverPort) -> ASGIApp:
+    def http_app(self, port: ReceiverPort, ui_url: str) -> ASGIApp:
         """Return the ASGI application for an OTLP/HTTP port.
 
         Raises:
@@ -73,14 +76,15 @@ class Receivers:
         """
         bounds = BodyLimits(port.max_bytes, port.max_bytes) if port.max_bytes else None
         http = port.http or HttpSettings()
-        app: ASGIApp = otlp_http_app(
+        gate = self._gate(port)
+        receiver = otlp_http_app(
             self._ingest_for(port),
             cors_origins=port.cors.allowed_origins,
             cors_headers=port.cors.allowed_headers,
             cors_max_age_s=port.cors.max_age,
             others=self._other_signals(port),
             problem=self._problem,
-            gate=self._gate(port),
+            gate=gate,
             bounds=bounds or BodyLimits(),
             serves_otlp=port.serves_otlp,
             parses_zipkin_tags=isinstance(http, ZipkinSettings)
@@ -88,7 +92,8 @@ class Receivers:
             # The middleware below must otherwise see every request.
             allows_shortcuts=not (port.includes_metadata or http.response_headers),
         )
-        app = _with_client_info(app, includes_metadata=port.includes_metadata)
+        receiver.routes.extend(import_routes(self._reader, ui_url, gate))
+        app = _with_client_info(receiver, includes_metadata=port.includes_metadata)
         aliases = http.aliases if isinstance(http, HttpSettings) else {}
         return with_http_options(app, aliases, validate_headers(http.response_headers))
 

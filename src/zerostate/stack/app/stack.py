@@ -309,7 +309,11 @@ def _otlp_http_servers(
     listeners: Listeners, receivers: Receivers, descriptors: DescriptorBudget
 ) -> list[WebServer]:
     return [
-        each.web_server(receivers.http_app(each.port), _REQUESTS_DRAIN_S, descriptors)
+        each.web_server(
+            receivers.http_app(each.port, listeners.page.url),
+            _REQUESTS_DRAIN_S,
+            descriptors,
+        )
         for each in listeners.receivers
         if each.port.protocol == "http"
     ]

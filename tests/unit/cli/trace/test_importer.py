@@ -50,6 +50,10 @@ class _Receiver:
         self.sender = SpanSender(client, "http://stack/v1/traces", self.delays.append)
 
     def _respond(self, request):
+        if (
+            request.method == "GET"
+        ):  # Like a Collector, it lacks the stack's own routes.
+            return httpx.Response(404)
         assert request.headers["content-type"] == "application/x-protobuf"
         self.requests.append(request.content)
         self.paths.append(request.url.path)

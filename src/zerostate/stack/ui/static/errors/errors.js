@@ -6,6 +6,7 @@
 /** @import { TimeRange } from "../base/timerange.js" */
 import { sparkline } from "../base/chart.js";
 import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
+import { exampleMark } from "../base/example_data.js";
 import { ago, dateTime, number } from "../base/format.js";
 import { contentUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
@@ -200,6 +201,7 @@ function entry(page, range, group, isOpen, onStatus) {
       "span",
       { class: "error-name" },
       h("b", {}, untrustedText(group.title)),
+      exampleMark(group.history?.environments ?? []),
       " ",
       status,
       " ",

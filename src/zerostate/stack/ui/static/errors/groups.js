@@ -4,6 +4,7 @@
 /** @import { ErrorGroup, ErrorGroups, Incident } from "../../responses.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
 import { h, untrustedName, untrustedText } from "../base/dom.js";
+import { exampleMark } from "../base/example_data.js";
 import { ago, number, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
 import { isSymptom } from "../incidents/model.js";
@@ -131,6 +132,7 @@ export function drawErrorSummary(result, range, service, maxListed = MAX_LISTED)
         "p",
         {},
         impactMark(group) || h("span", { class: "mark error" }, "failed"),
+        exampleMark(group.history?.environments ?? []),
         statusMark(group),
         usersMark(group),
         h(

@@ -9,6 +9,7 @@ import { microsUnit } from "../base/axis.js";
 import { timeChart } from "../base/chart.js";
 import { serviceColours } from "../base/colours.js";
 import { copyButton, displayName, h, notice } from "../base/dom.js";
+import { exampleMark } from "../base/example_data.js";
 import { escapeName, number } from "../base/format.js";
 import { cardUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
@@ -230,6 +231,7 @@ function headline(incident) {
         },
         label,
       ),
+      exampleMark([incident]),
       minorMark(incident),
       " ",
       episodeLink(incident),

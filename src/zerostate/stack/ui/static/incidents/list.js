@@ -4,6 +4,7 @@
 /** @import { Incident, Incidents, RankedFinding } from "../../responses.js" */
 import { getJson } from "../base/api.js";
 import { h } from "../base/dom.js";
+import { exampleMark } from "../base/example_data.js";
 import { escapeName, number, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
 import { findingList } from "../findings/findings.js";
@@ -116,7 +117,10 @@ export function incidentRow(incident, hasEnvironment, recurrences = []) {
       status !== "recovered" &&
         status !== "ongoing" &&
         h("span", { class: "mark warn", title: explanation }, label),
-      hasEnvironment && environment && h("bdi", { class: "mark quiet" }, escapeName(environment)),
+      exampleMark([incident]) ||
+        (hasEnvironment &&
+          environment &&
+          h("bdi", { class: "mark quiet" }, escapeName(environment))),
       h("a", { href: `/incidents/${id}`, "data-nav": true }, h("bdi", {}, escapeName(title))),
       minorMark(incident),
       impactMark(incident),

@@ -1,0 +1,24 @@
+// @ts-check
+// The label of the recording that `zerostate trace import --example` loads.
+
+import { h } from "./dom.js";
+
+/** As in `trace_analysis/reading/example_data.py`. */
+const EXAMPLE_ENVIRONMENT = "zerostate-example";
+
+/**
+ * Render the label if something occurs only in the example.
+ *
+ * @param {{environment?: string}[]} occurrences
+ */
+export function exampleMark(occurrences) {
+  return (
+    occurrences.length > 0 &&
+    occurrences.every(({ environment }) => environment === EXAMPLE_ENVIRONMENT) &&
+    h(
+      "span",
+      { class: "mark quiet", title: "From the example recording; nobody is notified" },
+      "example data",
+    )
+  );
+}
