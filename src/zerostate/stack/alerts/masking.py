@@ -1,7 +1,7 @@
 """The masking of credentials in every field of a notification.
 
-Notifications are masked when they are stored, logged or sent. In memory, they keep their
-original labels, with which the API links to an alert's spans.
+Notifications are masked when they are stored, logged, shown or sent. In memory, they keep
+their original labels, which silences may match.
 """
 
 import re

@@ -8,7 +8,7 @@ from urllib.parse import quote_plus
 
 from zerostate.stack.alerts.expression import Expression, label_name
 from zerostate.stack.alerts.identity import restored_labels
-from zerostate.stack.alerts.label_hashes import MaskedValue
+from zerostate.stack.alerts.label_hashes import value_identity
 from zerostate.stack.alerts.notifications import Notification, page_path
 from zerostate.stack.alerts.rules import Group, Rule
 from zerostate.stack.traceql.syntax import Attribute, Compare, Field, Type
@@ -38,8 +38,8 @@ def search_query(
         for field in first.measure.by
         if labels
         and (name := label_name(str(field))) in labels
-        # No span has the masked value.
-        and not isinstance(labels[name], MaskedValue)
+        # A secret must not be shown, and no span has its masked value.
+        and value_identity(labels[name]) == labels[name]
     ]
     return " | ".join([selected, *(f"{{ {condition} }}" for condition in conditions)])
 

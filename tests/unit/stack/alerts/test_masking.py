@@ -6,8 +6,10 @@ from contextlib import closing
 from dataclasses import asdict
 
 import pytest
+from starlette.applications import Starlette
 
 from kit.stack.alerts import RULES, Stack, rules
+from kit.stack.client import AppClient
 from kit.stack.notifier import PAGE
 from zerostate.stack.alerts.formats.kinds import KINDS
 from zerostate.stack.alerts.label_hashes import label_hash, silence_hashes
@@ -19,6 +21,7 @@ from zerostate.stack.alerts.notifications import (
     Notification,
     page_path,
 )
+from zerostate.stack.api.native.alerts import AlertsApi
 
 SECRET = "hunter2"
 URL = f"amqp://shop:{SECRET}@broker/orders"
@@ -77,6 +80,18 @@ def test_silence_matches_the_original_label(stack):
     stack.alerting.sender.is_silenced = lambda labels: labels["part"] == URL
 
     assert _step(stack, URL) == 0
+
+
+def test_api_shows_only_masked_labels(stack):
+    stack.alerting.sender.is_silenced = lambda labels: labels["part"] == URL
+    stack.evaluate(**{URL: 1.0})
+    api = AlertsApi(stack.alerting, stack.reader, lambda: 0)
+
+    response = AppClient(Starlette(routes=api.routes())).get("/api/zs/alerts")
+
+    [alert] = response.json()["rules"][0]["alerts"]
+    assert (alert["labels"]["part"], alert["silenced"]) == (MASKED_URL, True)
+    assert SECRET not in response.text
 
 
 def test_notification_stored_with_a_secret_is_masked_after_a_restart(stack):

@@ -1,6 +1,6 @@
 """The alerts HTTP API."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final, final
 
@@ -23,6 +23,7 @@ from zerostate.stack.alerts.history import (
     value_history,
 )
 from zerostate.stack.alerts.identity import restored_labels
+from zerostate.stack.alerts.masking import masked_values
 from zerostate.stack.alerts.notifications import (
     ERROR_GROUP,
     INCIDENT,
@@ -131,6 +132,7 @@ class AlertsApi:
                     rule,
                     self._alerting.state_store.alerts.get(rule.id, {}),
                     self._alerting.evaluations.get(rule.id),
+                    sender.is_silenced,
                 )
                 for group, rule in watched.rules.rules()
             ],
@@ -154,10 +156,6 @@ class AlertsApi:
         warnings = *watched.rules.warnings, self._alerting.unrouted.warning()
         if any(warnings):
             status["warnings"] = list(filter(None, warnings))
-        for rule in status["rules"]:
-            for alert in rule["alerts"]:
-                if sender.is_silenced(alert["labels"]):
-                    alert["silenced"] = True
         return json_response(status)
 
     async def _notifications(self, request: Request) -> Response:
@@ -281,7 +279,11 @@ def trial_json(
 
 
 def _status_json(
-    group: Group, rule: Rule, alerts: Alerts, last: Evaluation | None
+    group: Group,
+    rule: Rule,
+    alerts: Alerts,
+    last: Evaluation | None,
+    is_silenced: Callable[[Mapping[str, str]], bool],
 ) -> RuleStatus:
     state = next(
         (
@@ -303,20 +305,26 @@ def _status_json(
         "value": last.value if last else None,
         "lastEvaluation": format_time(last.time_ns) if last else None,
         "lastError": (last.error if last else None) or None,
-        "alerts": [_alert_json(rule, alert) for alert in shown],
+        "alerts": [
+            _alert_json(rule, alert, is_silenced=is_silenced(alert.labels))
+            for alert in shown
+        ],
     }
 
 
-def _alert_json(rule: Rule, alert: Alert) -> AlertInstance:
-    return {
+def _alert_json(rule: Rule, alert: Alert, *, is_silenced: bool) -> AlertInstance:
+    instance: AlertInstance = {
         "firedAt": format_time(alert.fired_ns) if alert.fired_ns else None,
         "state": alert.state.value,
         "since": format_time(alert.since_ns),
         "value": alert.value,
-        "labels": dict(alert.labels),
-        "annotations": dict(alert.annotations),
+        "labels": masked_values(alert.labels),
+        "annotations": masked_values(alert.annotations),
         "traceql": search_query(rule.expression, restored_labels(rule, alert.labels)),
     }
+    if is_silenced:
+        instance["silenced"] = True
+    return instance
 
 
 def _delivery_json(delivery: Delivery, state: str) -> SentNotification:
@@ -335,6 +343,6 @@ def _period_json(period: FiringPeriod) -> Firing:
         "startsAt": format_time(period.alert.fired_ns),
         "endsAt": format_time(period.ended_ns) if period.ended_ns else None,
         "value": period.alert.value,
-        "labels": dict(period.alert.labels),
-        "annotations": dict(period.alert.annotations),
+        "labels": masked_values(period.alert.labels),
+        "annotations": masked_values(period.alert.annotations),
     }
