@@ -34,10 +34,15 @@ _ServiceOperation = tuple[str, Operation]
 
 @dataclass(frozen=True, slots=True)
 class Listing(Generic[_Value]):
-    """A set of distinct values, which may be truncated if it is too large."""
+    """A set of distinct values, which may be truncated if it is too large.
+
+    Attributes:
+        lacks_keys: The values are resources or scopes, and do not even cover all their keys.
+    """
 
     values: frozenset[_Value]
     is_complete: bool = True
+    lacks_keys: bool = False
 
     def may_contain(self, value: _Value) -> bool:
         return value in self.values or not self.is_complete
@@ -88,11 +93,12 @@ class SegmentLabels:
     def truncated(self) -> frozenset[str]:
         """See `Reader.truncated_listings`.
 
-        Truncated listings of resources and scopes are chosen to cover their keys.
+        Truncated listings of resources and scopes are chosen to cover their keys, if they fit.
         """
         keys = self.columns, self.rest_keys, self.event_keys, self.link_keys
         is_complete = {
-            "attributes": all(listing.is_complete for listing in keys),
+            "attributes": all(listing.is_complete for listing in keys)
+            and not (self.resources.lacks_keys or self.scopes.lacks_keys),
             "operations": self.operations.is_complete,
         }
         return frozenset(name for name in is_complete if not is_complete[name])
@@ -108,7 +114,9 @@ class SegmentLabels:
         document = {}
         for field in fields(self):
             listing = getattr(self, field.name)
-            document[field.name] = [listing.is_complete, *sorted(listing.values)]
+            # Earlier releases read null as false.
+            state = None if listing.lacks_keys else listing.is_complete
+            document[field.name] = [state, *sorted(listing.values)]
         complete, *operations = document["operations"]
         flat = (
             (service, operation.name, operation.kind)
@@ -125,8 +133,10 @@ class SegmentLabels:
         return cls(
             operations=_listing(operations, is_complete=complete),
             **{
-                name: _listing(values, is_complete=complete)
-                for name, (complete, *values) in document.items()
+                name: _listing(
+                    values, is_complete=bool(state), lacks_keys=state is None
+                )
+                for name, (state, *values) in document.items()
             },
         )
 
@@ -154,13 +164,14 @@ def string_listing(
     listed, free_chars = [], _MAX_CHARS
     covered: set[str] = set()
     for text in sorted(values, key=lambda text: (len(text), text)):
-        if len(text) > free_chars:
-            break
         keys = keys_of(text) if keys_of else {text}
-        if not keys <= covered:
-            listed.append(text)
-            covered |= keys
-            free_chars -= len(text)
+        if keys <= covered:
+            continue
+        if len(text) > free_chars:
+            return _listing(listed, is_complete=False, lacks_keys=keys_of is not None)
+        listed.append(text)
+        covered |= keys
+        free_chars -= len(text)
     return _listing(listed, is_complete=False)
 
 
@@ -192,11 +203,17 @@ def operations_listing(
 
 def _union(parts: list[Listing[_Value]]) -> Listing[_Value]:
     values = frozenset[_Value]().union(*(part.values for part in parts))
-    return _listing(values, is_complete=all(part.is_complete for part in parts))
+    return _listing(
+        values,
+        is_complete=all(part.is_complete for part in parts),
+        lacks_keys=any(part.lacks_keys for part in parts),
+    )
 
 
-def _listing(values: Iterable[_Value], *, is_complete: bool = True) -> Listing[_Value]:
-    return Listing(_intern(frozenset(map(_intern, values))), is_complete)
+def _listing(
+    values: Iterable[_Value], *, is_complete: bool = True, lacks_keys: bool = False
+) -> Listing[_Value]:
+    return Listing(_intern(frozenset(map(_intern, values))), is_complete, lacks_keys)
 
 
 # The members of an interned collection are interned, and so measured, separately.
