@@ -2,6 +2,7 @@
 
 import json
 
+import httpx
 import pytest
 
 from kit.processes.stack import StackProcess
@@ -67,3 +68,5 @@ def test_example_is_labelled_and_imported_only_once(stack, monkeypatch, capsys):
     for view in ("incidents", "errors"):
         assert main([view, "--url", stack.ready["ui"]]) == 0
         assert "example data" in capsys.readouterr().out
+    metrics = httpx.get(f"{stack.ready['ui']}/metrics", timeout=60).text
+    assert "traces_span_metrics_calls_total{" not in metrics

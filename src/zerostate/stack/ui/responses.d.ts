@@ -251,6 +251,7 @@ export interface DeletionPreview {
   truncated: boolean;
   sample: Record<string, unknown>[];
   unsearched: string[];
+  remaining?: string[];
 }
 
 export interface DeletionStatus {

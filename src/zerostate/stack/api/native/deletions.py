@@ -128,13 +128,13 @@ class DeletionsApi:
         return self._preview(
             dict.fromkeys(ids, 1),
             [summarise(t, with_root_duration=False) for t in sample],
-            await forwarded_copies(self._store, self._pipelines, ("traces", "logs")),
+            await forwarded_copies(self._store, self._pipelines, {"traces", "logs"}),
         )
 
     async def _preview_logs(self, request: Request) -> Response:
         params = await _parameters(request, _LOG_FILTERS)
         query = await self._log_query(params)
-        remaining = await forwarded_copies(self._store, self._pipelines, ("logs",))
+        remaining = await forwarded_copies(self._store, self._pipelines, {"logs"})
         async with self._preview_slot:
             try:
                 matches = await self._store.eraser.find_logs(query, MAX_KEYS + 1)

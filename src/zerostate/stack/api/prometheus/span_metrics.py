@@ -38,6 +38,7 @@ from zerostate.stack.store import (
 )
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, OTHER_OPERATIONS
 from zerostate.stack.store.model.service_identity import Service
+from zerostate.trace_analysis.reading.example_data import EXAMPLE_ENVIRONMENT
 from zerostate.units import NS_PER_MS, NS_PER_S
 
 BOUNDS_MS: Final = (
@@ -159,6 +160,8 @@ class PrometheusApi:
             parts = [
                 (_series_of(row), row.durations, row.slowest)
                 for row in await self._reader.operation_metrics(query)
+                # The series have no environment, and Prometheus would alert on them.
+                if row.environment != EXAMPLE_ENVIRONMENT
             ]
         if any(durations.is_estimate for _, durations, _ in parts):
             self._estimated.add("traces_span_metrics")

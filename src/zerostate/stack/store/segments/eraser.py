@@ -88,7 +88,7 @@ class SegmentEraser:
         self, words: Sequence[str], limit: int, timeout_s: float
     ) -> list[str]:
         find = partial(_find_metrics, words=words, deadline_s=monotonic() + timeout_s)
-        names = await self._metrics.run_query(LogSnapshot, find, set())
+        names = await self._metrics.run_query(LogSnapshot, find, set[str]())
         return sorted(names)[:limit]
 
     async def authorise(self, deletion: Deletion) -> None:

@@ -161,7 +161,8 @@ def string_listing(
     values = frozenset(strings)
     if sum(map(len, values)) <= _MAX_CHARS:
         return _listing(values)
-    listed, free_chars = [], _MAX_CHARS
+    listed: list[str] = []
+    free_chars = _MAX_CHARS
     covered: set[str] = set()
     for text in sorted(values, key=lambda text: (len(text), text)):
         keys = keys_of(text) if keys_of else {text}
