@@ -6,6 +6,7 @@ from contextlib import suppress
 from copy import copy
 from dataclasses import replace
 from functools import partial
+from time import time_ns
 from typing import Final, TypeVar, final
 
 from google.protobuf.message import DecodeError
@@ -29,6 +30,7 @@ from zerostate.stack.otlp import (
 )
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.otlp.json_codec.json_transcode import transcode_json
+from zerostate.stack.otlp.log_decoder import with_arrival_time
 from zerostate.stack.otlp.masking import (
     MaskedRequest,
     find_mark,
@@ -220,19 +222,25 @@ class Ingest:
         if len(body) > _INLINE_DECODE_BYTES or find_mark(body) < len(body):
             request = await self.decode(body, partial(mask_request, signal=signal))
         try:
-            return await self._write(writer, request)
+            return await self._write(writer, request, signal)
         except (OtlpDecodeError, DecodeError):
             # Even a small request can take too long to repair on the event loop.
             repair = partial(repair_request, body, signal)
         try:
-            return await self._write(writer, await self.decoding.run(repair))
+            return await self._write(writer, await self.decoding.run(repair), signal)
         except OtlpDecodeError:
             self.ledger.refuse("malformed")
             raise
 
-    async def _write(self, writer: LogWriter, request: MaskedRequest) -> Accepted:
+    async def _write(
+        self, writer: LogWriter, request: MaskedRequest, signal: PipelineSignal
+    ) -> Accepted:
+        body = request.body
+        if signal == "logs":
+            stamp = partial(with_arrival_time, arrival_ns=time_ns())
+            body = await self.decode(body, stamp)
         try:
-            accepted = await writer.write_protobuf(request.body)
+            accepted = await writer.write_protobuf(body)
         except StoreUnavailableError:
             self.ledger.refuse("store_unavailable")
             raise

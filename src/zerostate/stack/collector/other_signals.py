@@ -16,7 +16,7 @@ from typing import Final, final
 from zerostate.stack.collector.ingest import Ingest
 from zerostate.stack.otlp import Signal, SignalName, logs_from_json
 from zerostate.stack.otlp.json_codec.metric_json import metrics_from_json
-from zerostate.stack.otlp.log_decoder import NO_LOGS, with_arrival_time
+from zerostate.stack.otlp.log_decoder import NO_LOGS
 from zerostate.stack.running import RunningIntake
 from zerostate.stack.store import LogWriter
 
@@ -114,12 +114,8 @@ class OtherSignals:
         self, writer: LogWriter, signal: Signal, body: bytes
     ) -> tuple[int, str]:
         """Store a protobuf request, and return the rejected count and a message for the client."""
-        is_logs = signal.name == "logs"
-        if is_logs:
-            stamp = partial(with_arrival_time, arrival_ns=time.time_ns())
-            body = await self._ingest.decode(body, stamp)
         accepted = await self._ingest.write(writer, body, signal.name)
-        if is_logs and self._counts_stored and not accepted.is_repeated:
+        if signal.name == "logs" and self._counts_stored and not accepted.is_repeated:
             self._ingest.ledger.store_logs(accepted.span_count)
         return accepted.rejected_spans, accepted.rejected_because
 
