@@ -115,10 +115,7 @@ def _body(
     *,
     erases_history: bool,
 ) -> dict[str, object]:
-    body: dict[str, object] = {signal: preview["keys"]}
-    # Earlier releases reject these fields, so they are sent only if they matter.
-    if erases_history:
-        body["history"] = True
+    body: dict[str, object] = {signal: preview["keys"], "history": erases_history}
     if signal == "logs" and filters.get("words"):
         body["logFilters"] = filters
     return body

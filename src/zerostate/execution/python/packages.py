@@ -171,11 +171,10 @@ class Requirements:
 
         A package that only another one requires is within the range that that one supports.
         """
-        files = _file_state(self.file, set()) if self.file else []
-        words = re.findall(
-            r"[\w.-]+", repr([self.specifiers, files]).replace("\\n", " ")
-        )
-        required = set(map(canonical_name, words))
+        files = _file_state(self.file, set()) if self.file else ()
+        texts = [*self.specifiers, *(each for each in files if isinstance(each, str))]
+        names = re.findall(r"(?m)^\s*(\w[\w.-]*)", "\n".join(texts))
+        required = set(map(canonical_name, names))
         for each in fallbacks:
             if each.name in required and each.changes_major_version:
                 raise InputFileError(each.describe("would get")).with_hint(each.remedy)
