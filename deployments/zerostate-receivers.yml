@@ -6,7 +6,7 @@ services:
     build:
       context: ..
       dockerfile: deployments/Dockerfile
-    image: zerostate:0.8.0
+    image: zerostate:0.9.0
     deploy:
       replicas: 3
     environment:

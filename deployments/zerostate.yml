@@ -7,7 +7,7 @@ services:
     build: &build
       context: ..
       dockerfile: deployments/Dockerfile
-    image: zerostate:0.8.0
+    image: zerostate:0.9.0
     container_name: zs-zerostate
     environment:
       ZEROSTATE_KEEP:
@@ -25,7 +25,7 @@ services:
   # Runs one task on three peers, with a development chain and a separate stack.
   peers:
     build: *build
-    image: zerostate:0.8.0
+    image: zerostate:0.9.0
     container_name: zs-peers
     profiles: [peers]
     # The demo's stack listens only on loopback, so its web UI needs the host's network.

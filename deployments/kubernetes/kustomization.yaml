@@ -6,4 +6,4 @@ resources: [zerostate.yaml]
 images:
   # The image built from deployments/Dockerfile and pushed to your registry.
   - name: zerostate
-    newTag: 0.8.0
+    newTag: 0.9.0

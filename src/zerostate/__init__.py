@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from zerostate.telemetry import TelemetryHandle as TelemetryHandle
     from zerostate.telemetry import init_tracer as init_tracer
 
-__version__ = "0.8.0.dev0"
+__version__ = "0.9.0.dev0"
 
 __all__ = ["TelemetryConfig", "TelemetryHandle", "__version__", "init_tracer"]
 

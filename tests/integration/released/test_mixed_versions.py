@@ -34,6 +34,7 @@ pytestmark = pytest.mark.e2e
 
 @pytest.fixture(
     params=[
+        "405fa10d8",
         "f3e2e934",
         "0173489f",
         "7c9f78f5",

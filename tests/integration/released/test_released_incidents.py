@@ -189,7 +189,11 @@ def test_reported_incident_is_resolved_without_being_reported_again(
 
 @pytest.mark.parametrize(
     "release",
-    [each for each in RELEASES if each.name in {"7c9f78f5", "0173489f", "f3e2e934"}],
+    [
+        each
+        for each in RELEASES
+        if each.name in {"7c9f78f5", "0173489f", "f3e2e934", "405fa10d8"}
+    ],
     ids=lambda each: each.name,
 )
 def test_ended_incidents_keep_their_ids_and_texts(released, recorded):
