@@ -10,7 +10,6 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, final
 
 from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor
-from opentelemetry.sdk.trace.sampling import ALWAYS_ON
 from opentelemetry.trace import SpanKind
 from typing_extensions import override
 
@@ -18,6 +17,7 @@ from zerostate.telemetry import TelemetryConfig, TelemetryHandle
 from zerostate.telemetry.program.instrumentations import is_automatic
 from zerostate.telemetry.program.own_providers import DISPLACED
 from zerostate.telemetry.provider import DelegatingTracerProvider
+from zerostate.telemetry.sampling import AlwaysOn
 from zerostate.telemetry.settings.effective import resolve
 from zerostate.testing.call_visibility import CallVisibility
 from zerostate.testing.traces import span_id
@@ -47,7 +47,7 @@ class AutomaticCalls(SpanProcessor):
             service_name="pytest",
             enabled=True,
             exports=False,
-            sampler=ALWAYS_ON,
+            sampler=AlwaysOn(),
             stack_sampling=False,
         )
         self._recorder = TelemetryHandle(resolve(config))

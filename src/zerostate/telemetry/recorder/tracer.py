@@ -41,8 +41,7 @@ if TYPE_CHECKING:
 
 _ROOT_BITS: Final = SAMPLED | RANDOM | DEFAULT_OPTIONS
 _INTERNAL: Final = SpanKind.INTERNAL
-_SERVER: Final = SpanKind.SERVER
-_CONSUMER: Final = SpanKind.CONSUMER
+_WORK_KINDS: Final[tuple[SpanKind, ...]] = (SpanKind.SERVER, SpanKind.CONSUMER)
 
 
 @final
@@ -188,7 +187,7 @@ class RecorderTracer(Tracer):
             span.set_attributes(added)
         if links is not None:
             span.begin_with_links(links)
-        if kind is _SERVER or kind is _CONSUMER:
+        if kind in _WORK_KINDS:
             span.begin_work()
         if not record_exception:
             span.bits &= ~RECORDS_EXCEPTIONS
