@@ -404,7 +404,7 @@ def _load(module: _Path, options: Options) -> Program:
         raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
     if isinstance(options.get("args"), str):
         raise TypeError("args must be a sequence of strings, not a string")
-    if not 0 <= (ratio := options.get("spot_check", 0.0)) <= 1:
+    if not 0 <= ((ratio := options.get("spot_check")) or 0) <= 1:
         raise ValueError(f"spot_check must be between 0 and 1, got {ratio}")
     if (by := options.get("spot_check_by")) not in (None, "local", "executor"):
         raise ValueError(f"spot_check_by must be 'local' or 'executor', got {by!r}")

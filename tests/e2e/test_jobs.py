@@ -260,17 +260,16 @@ def test_map_pays_each_input_once_despite_killed_processes(tmp_path_factory, vic
             assert sum(c["paid"] for listed in payees for c in listed) == 600
 
 
-def test_redo_suspect_runs_only_the_outputs_of_a_suspect_again(network, tmp_path):
+def test_next_run_repeats_only_the_outputs_of_a_suspect(network, tmp_path):
     expected = write_inputs(tmp_path, 4)
-    _, first = network.map(tmp_path)
+    _, first = network.map(tmp_path, "--spot-check", "0")
     suspect, count = first["executors"].popitem()
     with (tmp_path / "out" / ".zerostate-job").open("a") as journal:
         print(json.dumps({"suspect": suspect}), file=journal)
 
-    _, resumed = network.map(tmp_path)
     code, redone = network.map(tmp_path, "--redo-suspect")
 
-    assert (len(resumed["suspect_outputs"]), resumed["cost"]) == (count, first["cost"])
     assert (code, redone["completed_earlier"]) == (0, 4 - count)
+    assert (len(redone["redone"]), redone["suspect_outputs"]) == (count, [])
     assert redone["cost"] > first["cost"]
     assert outputs(tmp_path) == expected

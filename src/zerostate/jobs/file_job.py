@@ -11,6 +11,7 @@ from zerostate._base.failures import Failure, failure_of
 from zerostate.errors import (
     InputFileError,
     NodeNotRunningError,
+    OutputError,
     PriceError,
     ProcessError,
     ZeroStateError,
@@ -46,8 +47,7 @@ class FileJob:
 
     Attributes:
         error: The failure that stopped the run early.
-        resumed: The number of inputs whose outputs are from earlier runs.
-        executors: The number of outputs that each executor has produced in this run.
+        redone: The inputs whose outputs were discarded as suspect, and have run again.
     """
 
     def __init__(
@@ -66,14 +66,37 @@ class FileJob:
         self._on_change: Final = on_change
         self._active: Final[set[asyncio.Task[None]]] = set()
         self.error: Failure | None = None
-        self.resumed = 0
-        self.executors: Final = Counter[str]()
+        self.redone: Final = set[str]()
+        self._producers: Final[dict[str, str | None]] = {}
+        """The executor of each completed input; None for those of earlier runs."""
+
+    @property
+    def resumed(self) -> int:
+        """The number of inputs whose outputs are from earlier runs."""
+        return sum(executor is None for executor in self._producers.values())
+
+    @property
+    def executors(self) -> Counter[str]:
+        """The number of outputs that each executor has produced in this run."""
+        return Counter(filter(None, self._producers.values()))
 
     async def run(self, inputs: Mapping[str, Path]) -> None:
         """Process the inputs in their order. Call `end` afterwards, even if this is cancelled."""
-        slots = asyncio.Semaphore(MAX_ACTIVE)
         # Tasks that may still be running reserve their share of the budget first.
-        inputs = {**await self._settle_earlier_runs(inputs), **inputs}
+        remaining = inputs = {**await self._settle_earlier_runs(inputs), **inputs}
+        # An executor whose checks are undecided could otherwise get an input forever.
+        discarded: set[tuple[str, str]] = set()
+        while remaining and self.error is None:
+            await self._process_all(remaining)
+            await self._update_suspects()
+            suspect = self._discard_suspect_outputs().items() - discarded
+            discarded |= suspect
+            remaining = {
+                label: inputs[label] for label, _ in sorted(suspect) if label in inputs
+            }
+
+    async def _process_all(self, inputs: Mapping[str, Path]) -> None:
+        slots = asyncio.Semaphore(MAX_ACTIVE)
         async with asyncio.TaskGroup() as group:
             for label, path in inputs.items():
                 await slots.acquire()
@@ -94,8 +117,8 @@ class FileJob:
     async def end(self) -> None:
         """End the job's span, with the totals of this run."""
         await self.settle()
+        suspects = self._discard_suspect_outputs().values()
         error_code = self.error.code if self.error else ""
-        suspects = self._resumable.directory.suspect_outputs().values()
         await self._span.end(self._runner.cost, error_code, suspects)
 
     def stop(self, failure: Failure) -> None:
@@ -106,13 +129,34 @@ class FileJob:
                 task.cancel()
 
     async def _settle_earlier_runs(self, inputs: Mapping[str, Path]) -> dict[str, Path]:
+        await self._update_suspects()
         try:
             return await self._resumable.settle_earlier_runs(inputs)
         except ZeroStateError as exc:
             self.stop(failure_of(exc))
             return {}
 
+    async def _update_suspects(self) -> None:
+        try:
+            await self._resumable.update_suspects()
+        except OutputError as exc:
+            self.stop(failure_of(exc))
+
+    def _discard_suspect_outputs(self) -> dict[str, str]:
+        directory = self._resumable.directory
+        try:
+            directory.discard_suspect_outputs()
+        except OutputError as exc:
+            self.stop(failure_of(exc))
+        outputs = directory.suspect_outputs()
+        for label in outputs.keys() & self._producers.keys():
+            del self._producers[label]
+            self.redone.discard(label)
+            self._span.completed -= 1
+        return outputs
+
     async def _process(self, label: str, path: Path) -> None:
+        was_suspect = self._resumable.directory.is_suspect(label)
         try:
             processed = await self._resumable.process(label, path)
         except InputFileError as exc:
@@ -124,7 +168,7 @@ class FileJob:
             self.stop(failure_of(exc))
         else:
             if processed is None:
-                self.resumed += 1
+                self._producers[label] = None
                 self._span.count_completion()
                 return
             attempt = processed.attempt
@@ -132,7 +176,9 @@ class FileJob:
                 self._on_change(label)
             if attempt.failure is None:
                 self._span.count_completion()
-                self.executors[str(attempt.task.get("executor"))] += 1
+                self._producers[label] = str(attempt.task.get("executor"))
+                if was_suspect:
+                    self.redone.add(label)
             elif processed.is_hopeless or self.error is not None:
                 self.stop(attempt.failure)
             else:

@@ -282,7 +282,7 @@ class JobDirectory:
         return dict(inputs)
 
     def latest(self, label: str) -> AttemptEntry | None:
-        """Return an input's last attempt in earlier runs."""
+        """Return an input's last recorded attempt."""
         return self._latest.get(label)
 
     def has_output(self, entry: AttemptEntry) -> bool:
@@ -312,6 +312,19 @@ class JobDirectory:
             for label, executor in sorted(self._unchecked.items())
             if executor in self.suspects
         }
+
+    def is_suspect(self, label: str) -> bool:
+        return self._unchecked.get(label) in self.suspects
+
+    def discard_suspect_outputs(self) -> None:
+        """Delete the `suspect_outputs`, or raise `OutputError`. They stay suspect until redone."""
+        for path in (self._directory / label for label in self.suspect_outputs()):
+            if self._has_files:
+                shutil.rmtree(_files_directory(path), ignore_errors=True)
+            try:
+                path.unlink(missing_ok=True)
+            except OSError as exc:
+                raise OutputError(f"{path}: {exc.strerror}") from exc
 
     def record_suspects(self, executors: Iterable[str]) -> None:
         for executor in set(executors) - self.suspects:
@@ -367,6 +380,7 @@ class JobDirectory:
             raise OutputError(f"{exc.filename or path}: {exc.strerror}") from exc
 
     def _append_outcome(self, entry: AttemptEntry, attempt: Attempt) -> None:
+        self._latest[entry.label] = entry
         self._add_price(entry.task_id, entry.price)
         check = attempt.spot_check
         if check is not None:

@@ -46,7 +46,7 @@ class TaskOptions:
     """Task deadline; None selects `default_deadline_s`."""
     queue_s: float | None = None
     """Maximum wait for an executor; None selects the node's default."""
-    spot_check_ratio: float = 0.0
+    spot_check_ratio: float | None = None
     spot_check_by: str | None = None
     defaults: Mapping[str, object] = field(default_factory=dict)
     """Manifest fields that the manifest file overrides; tables are merged key by key."""
@@ -59,7 +59,7 @@ class TaskOptions:
         """Return the control API parameters that the node otherwise defaults."""
         params = {
             "queue_s": self.queue_s,
-            "spot_check_ratio": self.spot_check_ratio or None,
+            "spot_check_ratio": self.spot_check_ratio,
             "spot_check_by": self.spot_check_by,
         }
         return {name: value for name, value in params.items() if value is not None}

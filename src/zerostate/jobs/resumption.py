@@ -1,7 +1,7 @@
 """The inputs of a job whose outputs and attempts are recorded in a directory."""
 
 import hashlib
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -33,8 +33,7 @@ class Processed(NamedTuple):
 class ResumableJob:
     """One run of a job, which skips the inputs that earlier runs have completed.
 
-    Attributes:
-        redone_labels: The inputs that run again although they have an output.
+    An unchecked output of an executor that has failed a spot check does not count.
     """
 
     def __init__(
@@ -48,7 +47,6 @@ class ResumableJob:
         self._program: Final = program
         self._span: Final = span
         self.directory: Final = directory
-        self.redone_labels: Container[str] = ()
 
     async def settle_earlier_runs(self, inputs: Mapping[str, Path]) -> dict[str, Path]:
         """Settle the tasks that a killed run left behind, except those for `inputs`.
@@ -73,6 +71,10 @@ class ResumableJob:
                 price = await self._runner.settle(task_id)
                 self.directory.record_settlement(task_id, price)
         return continued
+
+    async def update_suspects(self) -> None:
+        """Record the executors that have been caught, or raise `OutputError`."""
+        self.directory.record_suspects(await self._runner.suspects())
 
     async def settle_interrupted(self) -> None:
         """Stop the tasks without a recorded outcome, and take the cost from the journal.
@@ -111,11 +113,9 @@ class ResumableJob:
     def _part(self, label: str, source: Path | bytes, input_sha256: str) -> Part | None:
         """Return the work for an input, or None if its output is up to date."""
         directory, number = self.directory, 1
-        latest = directory.latest(label)
+        latest, is_suspect = directory.latest(label), directory.is_suspect(label)
         if latest is not None:
-            is_done = (
-                latest.output_bytes is not None and label not in self.redone_labels
-            )
+            is_done = latest.output_bytes is not None and not is_suspect
             is_current = is_done and latest.input_sha256 == input_sha256
             if is_current and directory.has_output(latest):
                 return None
@@ -130,7 +130,7 @@ class ResumableJob:
             number=number,
             counted=directory.prices,
             # Not for all inputs: retries also avoid an executor until it completes a task.
-            failed_on=sorted(directory.suspects) if label in self.redone_labels else [],
+            failed_on=sorted(directory.suspects) if is_suspect else [],
             on_reserve=partial(directory.record_reservation, label),
         )
         _, part.committed = directory.unsettled.get(part.task_id, (label, 0))

@@ -196,6 +196,7 @@ class JobRunner:
         spot_check_by: Where tasks are checked unless they specify it: the node's setting.
         check_cost: The part of the attempts' price that paid for checks.
         undecided_reason: The reason of the last undecided check.
+        unchecked_reasons: Why no result of an executor has been checked; empty if one has.
         warning: The node's last warning about a task.
         mismatches: Number of results that failed a spot check, by executor.
         unreproduced: Number of failures and prices that were not reproduced, by executor.
@@ -224,6 +225,7 @@ class JobRunner:
         self.mismatches: Final = Counter[str]()
         self.unreproduced: Final = Counter[str]()
         self.reasons: Final[dict[str, str]] = {}
+        self.unchecked_reasons: Final[dict[str, str]] = {}
         self.spot_check_by: object = None
         self.check_cost = 0
         self.undecided_reason = self.warning = ""
@@ -317,7 +319,11 @@ class JobRunner:
         for executor, reason in unreproduced_of(attempt.report):
             self.unreproduced[executor] += 1
             self.reasons[executor] = reason
+        last_executor = str(attempt.task.get("executor"))
+        if why := attempt.report.get("unchecked"):
+            self.unchecked_reasons.setdefault(last_executor, str(why))
         if check := attempt.spot_check:
+            self.unchecked_reasons[last_executor] = ""
             self.reasons.update(check.mismatches)
             self.spot_checks[check.verdict] += 1
             self.mismatches.update(executor for executor, _ in check.mismatches)
@@ -325,6 +331,15 @@ class JobRunner:
             is_accepted = attempt.failure is None or attempt.price
             if check.verdict == "undecided" and check.reason and is_accepted:
                 self.undecided_reason = check.reason
+
+    async def suspects(self) -> set[str]:
+        """Return the executors that have failed a spot check, also in the node's other jobs."""
+        with suppress(ZeroStateError):  # the next task reports a node that has stopped
+            if isinstance(
+                listed := (await self._call("info", {})).get("suspects"), list
+            ):
+                return {*self.mismatches, *listed}
+        return set(self.mismatches)
 
     async def settle(self, task_id: str) -> int:
         """Stop a task that is no longer needed; add its final price to the cost and return it."""

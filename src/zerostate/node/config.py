@@ -180,7 +180,7 @@ class NodeConfig(BaseModel):
 
     spot_check_ratio: Annotated[float, Field(ge=0, le=1)] = 0.0
     """Minimum share of this peer's tasks whose results are re-executed before payment.
-    A task's ``--spot-check`` can raise it."""
+    It adds to the default checks, and applies even with ``--spot-check 0``."""
 
     spot_check_by: Literal["local", "executor"] = "local"
     """Where spot checks run, unless a task specifies it: in this peer's sandbox, or on a

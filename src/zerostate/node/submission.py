@@ -76,8 +76,11 @@ class TaskSubmission:
     """W3C context of the task's parent span; without one, the task starts a trace."""
     waits_for_absent: bool = False
     """Whether to wait `queue_s` for an absent executor even if the node has never used one."""
-    spot_check_ratio: float = 0.0
-    """Probability that the result is re-executed before payment."""
+    spot_check_ratio: float | None = None
+    """Probability that the result is re-executed before payment.
+
+    None leaves it to the node's `CheckPolicy`, and 0 also turns that off.
+    """
     spot_check_by: SpotCheckBy | None = None
     """Where it is re-executed; None selects the node's setting."""
     failed_on: frozenset[str] = frozenset()

@@ -76,8 +76,8 @@ async def test_false_result_is_not_paid_and_is_rerun_elsewhere(
             for span in reruns
         ] == [(root.context.span_id, v) for v in ("contradicted", "confirmed")]
 
-        # The cheaper executor is now quarantined, and honest ones are not checked.
-        later = await world.run(sha256_module())
+        # The cheaper executor is now quarantined, and honest ones need not be checked.
+        later = await world.run(sha256_module(), spot_check_ratio=0)
         assert (later.executor, later.spot_check) == (SECOND, None)
     verdict = recording.verify().result
     assert (verdict.verdict, verdict.reasons) == ("verified", ())

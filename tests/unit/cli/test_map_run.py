@@ -38,6 +38,7 @@ class FakeNode:
         self.evidence = {}
         self.modules = []
         self.is_paid = False
+        self.executor = "12D3"
 
     async def call(self, method, params, *, timeout_s, on_progress=None):
         if method == "job_run":
@@ -80,7 +81,7 @@ class FakeNode:
             "spot_check": self.spot_check,
             **self.evidence,
             "task": {
-                "executor": "12D3",
+                "executor": self.executor,
                 "kept_in": kept_in,
                 "files": dict.fromkeys(files, 0),
             },
@@ -362,11 +363,55 @@ def test_only_redone_inputs_are_placed_like_retries(node):
     write("in/a", "unchecked")
     run("in")
     node.suspects = ["12D3"]
+    node.executor = "honest"
     write("in/b", "new")
 
-    run("in", redo_suspect=True)
+    run("in")
 
     assert node.avoided == {"a": ["12D3"], "b": []}
+
+
+def catch_at_third_task(node):
+    def on_submit():
+        if len(node.submitted) == 3:
+            node.suspects, node.executor = ["12D3"], "honest"
+
+    for name in "abc":
+        write(f"in/{name}", name)
+    node.on_submit = on_submit
+
+
+def test_outputs_of_a_caught_executor_are_redone_in_the_same_run(node, capsys):
+    catch_at_third_task(node)
+
+    assert run("in") == 0
+
+    summary = json.loads(capsys.readouterr().out)
+    assert (node.submitted, summary["redone"]) == (list("abcab"), ["a", "b"])
+    assert (summary["completed"], summary["executors"]) == (3, {"honest": 3})
+    assert (summary["suspect_outputs"], sorted(outputs())) == ([], list("abc"))
+
+
+def test_suspect_output_that_cannot_be_replaced_is_deleted(node, capsys):
+    write("in/a", "a")
+    node.on_submit = lambda: node.suspects.append("12D3")
+
+    assert run("in") != 0
+
+    summary = json.loads(capsys.readouterr().out)
+    assert (summary["completed"], summary["suspect_outputs"]) == (0, ["a"])
+    assert (outputs(), node.submitted) == ({}, ["a", "a"])
+
+
+def test_summary_says_that_nothing_was_checked_and_why(node, capsys):
+    write("in/a", "a")
+    node.evidence = {"unchecked": "too large"}
+
+    run("in", as_json=False)
+
+    printed = capsys.readouterr().out
+    assert "spot checks: none\n" in printed
+    assert "no result of bob (12D3) was checked: too large" in printed
 
 
 def test_confirmed_output_of_a_suspect_is_not_redone_again(node):
@@ -375,8 +420,8 @@ def test_confirmed_output_of_a_suspect_is_not_redone_again(node):
     node.suspects = ["12D3"]
     node.spot_check = {"verdict": "confirmed", "mismatches": [], "checks": []}
 
-    run("in", redo_suspect=True)
-    run("in", redo_suspect=True)
+    run("in")
+    run("in")
 
     assert node.submitted == ["a", "a"]
 

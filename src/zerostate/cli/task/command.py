@@ -122,12 +122,12 @@ def _task_options(context: typer.Context, args: Sequence[str]) -> TaskOptions:
         members=given.get("members", 1),
         deadline_s=given.get("deadline_s"),
         queue_s=given["queue_s"] if source and source.name != "DEFAULT" else None,
-        spot_check_ratio=given.get("spot_check") or 0.0,
+        spot_check_ratio=given.get("spot_check"),
         spot_check_by=given.get("spot_check_by"),
     )
-    if options.spot_check_by and not options.spot_check_ratio:
+    if options.spot_check_by == "executor" and not options.spot_check_ratio:
         note = (
-            "note: --spot-check-by does not enable spot checks; add --spot-check SHARE"
+            "note: with --spot-check-by executor, nothing is checked by default; add --spot-check SHARE"
             " unless the node sets spot_check_ratio"
         )
         print_notes([note])
@@ -175,12 +175,12 @@ def map_(
         bool,
         option("--keep-going", "Continue even if the first inputs all fail alike."),
     ] = False,
-    redo_suspect: Annotated[
+    _redo_suspect: Annotated[
         bool,
         option(
             "--redo-suspect",
-            "Run and pay again for the unchecked outputs of executors that failed a"
-            " spot check.",
+            "Implied: the unchecked outputs of an executor that failed a spot check"
+            " always run again.",
         ),
     ] = False,
     budget: Annotated[
@@ -217,7 +217,6 @@ def map_(
         retries=retries,
         budget=budget,
         keep_going=keep_going,
-        redo_suspect=redo_suspect,
         as_json=as_json,
     )
 

@@ -93,11 +93,11 @@ def suspect_output_lines(
     for executor in sorted(set(outputs.values())):
         labels = [label for label in outputs if outputs[label] == executor]
         yield one_line(
-            f"warning: {named(executor)} returned a wrong result, and these of its"
-            f" outputs were not checked: {_abridged(labels)}"
+            f"warning: {named(executor)} returned a wrong result, so these of its"
+            f" unchecked outputs were deleted: {_abridged(labels)}"
         )
     if outputs:
-        yield "  add --redo-suspect to run them again; --json lists them as suspect_outputs"
+        yield "  the next run repeats them; --json lists them as suspect_outputs"
 
 
 def _abridged(labels: Sequence[str]) -> str:

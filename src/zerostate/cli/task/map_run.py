@@ -65,7 +65,6 @@ def run_map(
     budget: int | None,
     as_json: bool,
     keep_going: bool = False,
-    redo_suspect: bool = False,
 ) -> int:
     """Run or resume a job, print its summary and return the exit code.
 
@@ -100,11 +99,6 @@ def run_map(
             job = _Job(client, runner, program, directory, span_params)
             if not keep_going and len(inputs) > FIRST_INPUTS:
                 job.first_labels = list(inputs)[:FIRST_INPUTS]
-            directory.record_suspects(
-                parse_optional(list[str], info.get("suspects")) or ()
-            )
-            if redo_suspect:
-                job.resumable.redone_labels = directory.suspect_outputs()
             error = run_until_stopped(job.run(inputs)) or job.files.error
             if directory.unsettled:  # a repeated Ctrl-C aborts the job's own clean-up
                 run_until_stopped(job.files.settle())
@@ -252,6 +246,8 @@ class _Job:
             "spot_check_cost": self._runner.check_cost,
             "mismatches": dict(self._runner.mismatches),
             "unreproduced": dict(self._runner.unreproduced),
+            "unchecked_executors": _unchecked(self._runner),
+            "redone": sorted(self.files.redone),
             "suspect_outputs": list(self._directory.suspect_outputs()),
         }
 
@@ -267,6 +263,7 @@ class _Job:
             "from earlier runs": self.files.resumed,
             "failed": self._span.failed,
             "retried": self._runner.retried,
+            "redone after a failed check": len(self.files.redone),
         }
         total_cost = _cost_text(self._runner.cost, sum(self._directory.unpaid.values()))
         notes = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
@@ -277,12 +274,11 @@ class _Job:
         )
         for executor, tasks in self.files.executors.most_common():
             yield f"{tasks:>6}  {named(executor)}"
-        if checks := self._runner.spot_checks:
-            verdicts = ", ".join(f"{n} {name}" for name, n in checks.most_common())
-            cost = self._runner.check_cost
-            # The total cost includes earlier runs, whereas the checks do not.
-            scope = " in this run" if self.files.resumed else ""
-            yield f"spot checks{scope}: {verdicts}{f'; {cost:,} of the cost' if cost else ''}"
+        yield _check_line(self._runner, is_resumed=bool(self.files.resumed))
+        for executor, why in _unchecked(self._runner).items():
+            yield one_line(
+                f"warning: no result of {named(executor)} was checked: {why}"
+            )
         if reason := self._runner.undecided_reason:
             yield one_line(
                 f"warning: results with an undecided check were paid: {reason}"
@@ -301,6 +297,18 @@ class _Job:
             yield "The job has no trace, because the node does not sample any."
         elif trace_id := self._trace.get("trace_id"):
             yield one_line(f"Trace {trace_id}")
+
+
+def _check_line(runner: JobRunner, *, is_resumed: bool) -> str:
+    # The total cost includes earlier runs, whereas the checks do not.
+    scope = " in this run" if is_resumed else ""
+    checks, cost = runner.spot_checks, runner.check_cost
+    verdicts = ", ".join(f"{n} {name}" for name, n in checks.most_common()) or "none"
+    return f"spot checks{scope}: {verdicts}{f'; {cost:,} of the cost' if cost else ''}"
+
+
+def _unchecked(runner: JobRunner) -> dict[str, str]:
+    return {peer: why for peer, why in runner.unchecked_reasons.items() if why}
 
 
 def _executor_warnings(runner: JobRunner, named: Callable[[str], str]) -> Iterator[str]:

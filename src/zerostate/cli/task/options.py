@@ -192,7 +192,8 @@ SpotCheck = Annotated[
     option(
         "--spot-check SHARE",
         "Share of tasks to re-execute before payment, such as 0.1 or 10%;"
-        " 1 checks every task.",
+        " 1 checks every task, and 0 none. Default: an early result of each executor,"
+        " implausible prices, and a small sample.",
         parser=_parse_ratio,
     ),
 ]

@@ -62,8 +62,10 @@ def _spot_check_by(value: object) -> SpotCheckBy | None:
     raise InvalidQueryError("spot_check_by: must be local or executor")
 
 
-def _ratio(params: Params, name: str) -> float:
-    return 0.0 if params.get(name) in (None, 0) else number(params, name, 0.0, 1.0)
+def _ratio(params: Params, name: str) -> float | None:
+    if params.get(name) is None:
+        return None
+    return 0.0 if params[name] == 0 else number(params, name, 0.0, 1.0)
 
 
 def trace_headers(params: Params) -> dict[str, str]:

@@ -401,6 +401,7 @@ def _submission_document(
         "output_dir": output_dir,
         "job": None if submission.job is None else asdict(submission.job),
         "spot_check_by": submission.spot_check_by,
+        "spot_check_ratio": submission.spot_check_ratio,
     }
     return json.dumps(document).encode()
 
@@ -419,6 +420,7 @@ def _parse_submission(
             "output_dir": None | str() as output_dir,
             **optional,
         }:
+            ratio = optional.get("spot_check_ratio")
             submission = TaskSubmission(
                 module_path=Path(MODULE_NAME),
                 input_path=None,
@@ -429,6 +431,7 @@ def _parse_submission(
                 output_path=None if output_path is None else Path(output_path),
                 output_dir=None if output_dir is None else Path(output_dir),
                 job=_parse_job(optional.get("job")),
+                spot_check_ratio=ratio if isinstance(ratio, float) else None,
                 spot_check_by=_SPOT_CHECK_BY.get(str(optional.get("spot_check_by"))),
             )
             parsed = load_manifest(json.dumps(manifest).encode())

@@ -38,6 +38,9 @@ class Assignment:
     expected: ExpectedTask
     """The values that the receipt must match."""
 
+    offered_s: float = field(default_factory=trio.current_time)
+    """Time of the request, before which the executor cannot have started."""
+
     is_accepted: bool = False
     is_being_accepted: bool = False
     """Whether an acceptance has arrived, even if it is not persisted yet."""

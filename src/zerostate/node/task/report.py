@@ -183,6 +183,8 @@ class TaskReport:
     """The verdict of the last spot check."""
     spot_check_reason: str = ""
     """Why that verdict is not ``confirmed``."""
+    unchecked_reason: str = ""
+    """Why the result was not checked, although no other of its executor has been."""
     mismatches: list[Mismatch] = field(default_factory=list)
     """The results that failed a spot check, and were not paid."""
     unreproduced: list[Mismatch] = field(default_factory=list)
@@ -224,6 +226,7 @@ class TaskReport:
         return {
             **({"unreproduced": unreproduced} if unreproduced else {}),
             **({"spot_check": check} if self.spot_check or self.checks else {}),
+            **({"unchecked": self.unchecked_reason} if self.unchecked_reason else {}),
             **({"warning": _OLD_SEED_WARNING} if self.has_old_seed else {}),
             "trace_id": self.trace_id,
             "task": {

@@ -2,9 +2,10 @@
 
 import logging
 import secrets
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final, final
 
 import trio
@@ -29,6 +30,7 @@ from zerostate.execution.rerun import (
 )
 from zerostate.execution.runner import TaskRunner
 from zerostate.execution.tracing import record_rerun
+from zerostate.ids import PeerId
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.archive import (
     MANIFEST_NAME,
@@ -37,6 +39,7 @@ from zerostate.node.storage.archive import (
 )
 from zerostate.node.submission import SpotCheckBy, TaskSubmission
 from zerostate.node.task.assignment_state import Assignment
+from zerostate.node.task.check_policy import CheckPolicy, Result
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.cross_checks import (
     MAX_CHECKED_TASKS,
@@ -50,9 +53,15 @@ from zerostate.node.task.proof import check_receipt
 from zerostate.node.task.report import Mismatch
 from zerostate.node.tracing import record_received_receipt
 from zerostate.p2p.background import start_clean
+from zerostate.p2p.limits import BoundedDict
 
 REJECTED_PREFIX: Final = "rejected-"
 """Prefix of the archived receipt, manifest and output of a task's last mismatch."""
+
+MAX_POLICIES: Final = 256
+"""Jobs and modules whose checks are remembered. A forgotten one is checked like a new one."""
+
+_TOO_LARGE: Final = "too large to rerun by default; --spot-check 1 checks it anyway"
 
 OpenRunner = Callable[[], AbstractAsyncContextManager[TaskRunner]]
 
@@ -88,14 +97,15 @@ class SpotChecker:
         self._nursery: Final = nursery
         self._parts: Final = parts
         self._slots: Final = trio.Semaphore(workers)
+        self._random: Final = secrets.SystemRandom().random
+        self._policies: Final = BoundedDict[str, CheckPolicy](MAX_POLICIES)
         self._runner: TaskRunner | None = None
         self._starting: trio.Event | None = None
         self._start_error = ""
 
     def sample(self, submission: TaskSubmission) -> bool:
-        """Decide whether to check a new task, unpredictably for executors."""
-        ratio = max(self._min_ratio, submission.spot_check_ratio)
-        return ratio > 0 and secrets.SystemRandom().random() < ratio
+        """Decide whether a new task is in the share that the user wants checked, unpredictably for executors."""
+        return self._random() < max(self._min_ratio, submission.spot_check_ratio or 0)
 
     @asynccontextmanager
     async def prepare(self, task: Task) -> AsyncIterator[None]:
@@ -144,7 +154,7 @@ class SpotChecker:
     async def check(
         self, assignment: Assignment, result: pb.TaskResult, task: Task, run: RunCheck
     ) -> None:
-        """Re-execute a task if it was sampled or its executor is suspect.
+        """Re-execute a task if it was sampled, its executor is suspect, or its policy says so.
 
         Call this before the result is archived or acknowledged. A crash then leaves no
         debt, and the executor resends the result.
@@ -154,13 +164,61 @@ class SpotChecker:
             NotReproducedError: The same, but an honest executor may have caused it.
             SpotCheckDisputeError: The same, but it is unknown which result is wrong.
         """
+        if not result.receipt:
+            return
+        executor = assignment.executor
+        check = partial(self._check, assignment, result, task, run)
+        pending = self._parts.pending.get(task.report.task_id)
+        is_sampled = pending is not None and pending.is_checked
+        if is_sampled or self._parts.history.is_suspect(executor):
+            await check()
+        elif self._has_policy(task, executor):
+            await self._check_if_selected(assignment, result, task, check)
+
+    def _has_policy(self, task: Task, executor: PeerId) -> bool:
+        is_own = executor == self._parts.peers.access.local_peer
+        is_off = task.submission.spot_check_ratio == 0
+        return self._is_local(task) and not (is_own or is_off)
+
+    async def _check_if_selected(
+        self,
+        assignment: Assignment,
+        result: pb.TaskResult,
+        task: Task,
+        check: Callable[[], Awaitable[None]],
+    ) -> None:
+        try:
+            receipt = open_receipt(result.receipt)
+        except (EvidenceError, WireError):
+            return  # rejected in the next step, like one that another peer has signed
+        executor, submission = assignment.executor, task.submission
+        if receipt.executor != executor:
+            return
+        manifest = assignment.files.manifest
+        key = submission.job.job_id if submission.job else manifest.module_sha256
+        policy = self._policies.get(key) or CheckPolicy(self._random)
+        self._policies[key] = policy
+        observed_s = trio.current_time() - assignment.offered_s
+        judged = Result(receipt, manifest.price, observed_s)
+        assignment.is_persisted = False  # in case the wait is cancelled
+        async with policy.turn(executor):
+            if not policy.select(judged, samples=submission.spot_check_ratio is None):
+                is_new = policy.is_new(executor)
+                task.report.unchecked_reason = _TOO_LARGE if is_new else ""
+                return
+            try:
+                await check()
+            except SpotCheckError:
+                policy.refute(executor)
+                raise
+            if task.report.spot_check == "confirmed":
+                policy.confirm(judged)
+
+    async def _check(
+        self, assignment: Assignment, result: pb.TaskResult, task: Task, run: RunCheck
+    ) -> None:
         report, executor = task.report, assignment.executor
         pending = self._parts.pending.get(report.task_id)
-        is_due = pending is not None and pending.is_checked
-        if not result.receipt or not (
-            is_due or self._parts.history.is_suspect(executor)
-        ):
-            return
         assignment.is_persisted = False
         with task.notes.as_parent():
             rerun = await self._rerun(assignment, result, task, run)
