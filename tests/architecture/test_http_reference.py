@@ -14,6 +14,7 @@ from kit.processes.namespaces import wait_until
 from kit.processes.stack import StackProcess
 from kit.stack.client import AppClient
 from kit.stack.response_schemas import check_schema
+from zerostate.stack.access.local_token import find_local_token
 
 SPEC = json.loads((ROOT / "docs" / "reference" / "openapi.json").read_text())
 TRACE, LINKED, SPAN = "ab" * 16, "cd" * 16, "01" * 8
@@ -168,6 +169,8 @@ def test_native_responses_match_their_schemas(tmp_path):
         StackProcess(tmp_path / "data", "--alerts", str(rules)) as stack,
         httpx.Client(base_url=stack.ready["ui"], timeout=60) as client,
     ):
+        secret = find_local_token(stack.ready["ui"]).secret
+        client.headers["Authorization"] = f"Bearer {secret}"
         client.post("/api/zs/import", json={"resourceSpans": spans}).raise_for_status()
         metrics_url = stack.ready["otlp_http"] + "/v1/metrics"
         client.post(metrics_url, json=memory_use()).raise_for_status()
@@ -203,7 +206,9 @@ def test_native_responses_match_their_schemas(tmp_path):
             }
             if "incident" in names:
                 params["incident"] = ids["incident_id"]
-            response = client.get(path.format(**ids, **VALUES), params=params)
+            is_for_imports = path.startswith(("/api/zs/ui", "/api/zs/example/"))
+            port = stack.ready["otlp_http" if is_for_imports else "ui"]
+            response = client.get(port + path.format(**ids, **VALUES), params=params)
             responses = item["get"]["responses"]
             check(response, responses["200" if response.is_success else "default"])
             statuses.add(response.status_code)

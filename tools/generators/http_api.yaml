@@ -608,6 +608,8 @@ sections:
     /api/v2/spans: {summary: Stores Zipkin v2 spans., body: *otlp}
     /v1/logs: {summary: Stores log records., body: *otlp}
     /v1/metrics: {summary: Stores metrics., body: *otlp}
+    /api/zs/ui: {summary: "The address of the web UI, where `trace import` looks for stored log records.", returns: UiAddress}
+    /api/zs/example/{trace_id}: {summary: Whether the trace is stored as part of the example., returns: ExampleTrace}
 
 introductions:
   Native API: |

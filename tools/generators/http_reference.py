@@ -29,6 +29,7 @@ from zerostate.stack.api.native.silences import SilencesApi
 from zerostate.stack.api.native.status import status_route
 from zerostate.stack.api.native.trace_import import ImportApi
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
+from zerostate.stack.app.import_routes import import_routes
 from zerostate.stack.app.ui_app import ui_app
 from zerostate.stack.collector.otlp_http import otlp_http_app
 from zerostate.stack.ui import ui_routes
@@ -78,7 +79,9 @@ def endpoints() -> dict[str, Json]:
         app = app._app  # noqa: SLF001  # unwraps a middleware
     ports = {
         "UI": dict(flatten(app.routes)),
-        "OTLP/HTTP": dict(flatten(otlp_http_app(stub).routes)),
+        "OTLP/HTTP": dict(
+            flatten([*otlp_http_app(stub).routes, *import_routes(stub, "", None)])
+        ),
     }
     methods = ports["UI"] | ports["OTLP/HTTP"]
     described = {

@@ -9,6 +9,7 @@ from starlette.routing import Route
 
 from zerostate.errors import ZeroStateError
 from zerostate.stack.access.ingest_auth import Authenticator
+from zerostate.stack.api.native.schemas import ExampleTrace, UiAddress
 from zerostate.stack.otlp.model import TRACE_ID_BYTES
 from zerostate.stack.store import Reader
 from zerostate.trace_analysis.reading.example_data import EXAMPLE_ENVIRONMENT
@@ -25,7 +26,7 @@ def import_routes(
         return Response(failure.message, failure.http_status) if failure else None
 
     async def ui(request: Request) -> Response:
-        return denial(request) or JSONResponse({"url": ui_url})
+        return denial(request) or JSONResponse(UiAddress(url=ui_url))
 
     async def example(request: Request) -> Response:
         return denial(request) or await _example(
@@ -48,6 +49,5 @@ async def _example(reader: Reader, hex_id: str) -> Response:
         return Response("the store is unavailable", 503)
     mark = ENVIRONMENT_KEYS[0], EXAMPLE_ENVIRONMENT
     rows = trace.spans if trace else ()
-    return JSONResponse(
-        {"stored": any(mark in r.origin.resource.attributes for r in rows)}
-    )
+    is_stored = any(mark in row.origin.resource.attributes for row in rows)
+    return JSONResponse(ExampleTrace(stored=is_stored))

@@ -441,6 +441,10 @@ export interface ExampleSpan {
   spanId: string;
 }
 
+export interface ExampleTrace {
+  stored: boolean;
+}
+
 export interface Exchange {
   spanId: string;
   /** messages, each a role and parts; a part is a label (empty for plain text) and a text */
@@ -1723,6 +1727,10 @@ export interface TrialDelivery {
   destination: string;
   recipient: string | null;
   problem: string | null;
+}
+
+export interface UiAddress {
+  url: string;
 }
 
 export interface ValueShares {

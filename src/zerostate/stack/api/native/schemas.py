@@ -433,3 +433,11 @@ class DeletionStatus(TypedDict):
     deletedLogs: NotRequired[int]
     problem: str
     unsearched: list[str]
+
+
+class UiAddress(TypedDict):
+    url: str
+
+
+class ExampleTrace(TypedDict):
+    stored: bool
