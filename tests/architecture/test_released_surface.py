@@ -66,6 +66,13 @@ CHANGED: dict[str, str] = {
             *(f"{a} is required" for a in ("parts", "events")),
         )
     },
+    "BatchConfig: default of max_queue_bytes changed from 8388608 to 33554432": "raises a limit",
+    "DestinationConfig: default of max_pending_bytes changed from 8388608 to 33554432": "raises"
+    " a limit",
+    "BatchConfig: default of max_queue_spans changed from 2048 to None": "None means 2048,"
+    " and a burst",
+    "RetryConfig: default of max_elapsed_s changed from 300.0 to None": "None means 300"
+    " seconds, or more while the queue has room",
     "SanitiseConfig: default of max_value_chars changed from 16384 to None": "None means"
     " 16384, or more if the span limits allow it",
 }

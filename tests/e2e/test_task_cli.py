@@ -82,7 +82,7 @@ def test_documented_commands_work(peers):
     assert code == 0, errors
     assert re.fullmatch(
         rf"{TASK_ID}  done\nprogram  word_count in .*\noutput   1 3 14\nprice    .*, paid\n"
-        rf"View it at {UI_URL}/trace/.*\n",
+        rf"check    confirmed by re-execution\nView it at {UI_URL}/trace/.*\n",
         output,
     )
     assert "3" in (peers / "counted.txt").read_text().split()

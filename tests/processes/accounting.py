@@ -93,8 +93,9 @@ def assert_report_agrees(
     assert root.tags["task.id"] == result.report["task"]["id"]
     assert not root.is_error, tree
     executor = names[result.report["task"]["executor"]]
+    reruns = {span.span_id for span in trace.named("task.rerun")}
     for name in EXECUTION:
-        [span] = trace.named(name)
+        [span] = (s for s in trace.named(name) if s.parent_id not in reruns)
         assert span.service == executor, tree
         assert root.start_us <= span.start_us <= span.end_us <= root.end_us, tree
     assert len(trace.named("payment.flow")) == (result.report["payment"] is not None)

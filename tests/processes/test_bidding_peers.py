@@ -76,9 +76,10 @@ def test_next_best_bidder_runs_task_when_winner_freezes(
         network["cheap"].thaw()
 
     assert executor_of(network, result) == "fair"
-    assert stages[-4:] == [
+    assert stages[-5:] == [
         "task.declined",
         "task.accepted",
+        "task.checked",
         "receipt.verified",
         "payment.done",
     ]

@@ -36,8 +36,11 @@ def test_four_peers_run_twenty_tasks_with_complete_traces(tmp_path):
     for result in results:
         trace = stored[result.trace_id]
         assert_report_agrees(result, trace, network.names, members=MEMBERS)
+    names = stored.names()
+    assert names["task.rerun"] > 0
     for name in EXECUTION:
-        assert stored.names()[name] == TASKS
+        is_repeated = ".wasm." in name or name == "execution.resources.measure"
+        assert names[name] == TASKS + is_repeated * names["task.rerun"]
     assert_requests_arrived(stored)
     assert_gossip_arrived(stored, stats)
     assert {name: counts.get("peers.lost", 0) for name, counts in stats.items()} == (

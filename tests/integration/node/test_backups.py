@@ -200,7 +200,9 @@ def test_winner_is_paid_only_if_it_passes_its_spot_check(
 ):
     verdicts = iter([verdict])
 
-    async def rerun(*_arguments, **_keywords):
+    async def rerun(*_arguments, task_input, **_keywords):
+        if task_input != INPUTS[LABEL]:
+            return RerunVerdict("confirmed", (), None)
         await trio.sleep(5)
         return RerunVerdict(next(verdicts, "confirmed"), (), None)
 

@@ -178,7 +178,7 @@ async def test_receipt_with_wrong_price_is_not_paid(gpu_world):
 async def test_payment_failure_is_reported_without_masking_task_failure(gpu_world):
     # The fake executor records no earnings, so it rejects even the correct payment.
     OverchargingExecutor(gpu_world, FULL_FUEL_PRICE)
-    report = await gpu_world.run(TRAP, manifest=WANTS_GPU)
+    report = await gpu_world.run(TRAP, manifest=WANTS_GPU, spot_check_ratio=0)
 
     assert (report.error_code, report.payment) == ("trap", None)
     assert gpu_world.stages[-1] == "payment.failed"

@@ -219,7 +219,9 @@ async def test_tasks_that_share_a_trace_are_verified_separately(tmp_path):
     headers = {"traceparent": f"00-{'1' * 32}-{'2' * 16}-01"}
     async with open_world(tmp_path) as world:
         for _ in range(2):
-            report = await world.run(sha256_module(), trace_headers=headers)
+            report = await world.run(
+                sha256_module(), trace_headers=headers, spot_check_ratio=0
+            )
         recording = recording_of(world, report)
     forged_id = recording.named("execution.resources.measure").span_id
     forged = recording.map(

@@ -12,6 +12,7 @@ from zerostate.node.spans.collector import Collector
 from zerostate.stack.task_network.tasks.timeline import timeline_of
 from zerostate.verification.claims import read_claims
 from zerostate.verification.evidence import extract_evidence
+from zerostate.verification.reruns import split_reruns
 from zerostate.verification.traces import Trace
 from zerostate.verification.verdict import judge
 
@@ -21,6 +22,7 @@ EXECUTOR = IDENTITIES["executor"].peer_id
 
 
 def verdict_of(trace):
+    trace, _ = split_reruns(trace)
     return judge(trace.trace_id, read_claims(trace), extract_evidence(trace)).verdict
 
 
@@ -36,7 +38,7 @@ def violations(world):
 async def test_requester_exports_every_span_of_paid_and_failed_tasks(tmp_path):
     async with open_separate_world(tmp_path) as world:
         paid = await world.run(WORD_COUNT, manifest=PRICED)
-        failed = await world.run(PRINTS_AND_TRAPS)
+        failed = await world.run(PRINTS_AND_TRAPS, spot_check_ratio=0)
         trace, failure = [await world.trace(r.trace_id) for r in (paid, failed)]
         executed = world.recorders["executor"].trace(paid.trace_id)
 

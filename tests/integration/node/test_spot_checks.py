@@ -193,7 +193,7 @@ async def test_task_list_selects_the_unchecked_results_of_a_suspect(tmp_path):
         tasks = TaskCommands(world.layers["requester"], nursery)
         await tasks.run({**params, "spot_check_ratio": 1}, ignore_progress)
         corrupt(world)
-        unchecked = await tasks.run(params, ignore_progress)
+        unchecked = await tasks.run({**params, "spot_check_ratio": 0}, ignore_progress)
         await tasks.run({**params, "spot_check_ratio": 1}, ignore_progress)
 
         listed = await tasks.list_newest({"suspect": True}, ignore_progress)

@@ -39,6 +39,7 @@ async def test_task_is_executed_verified_and_paid_in_one_trace(world, tmp_path):
         "task.started",
         "guild.formed",
         "task.accepted",
+        "task.checked",
         "receipt.verified",
         "payment.done",
         "receipt.witnessed",
@@ -53,7 +54,7 @@ async def test_evidence_is_archived_for_successful_and_failed_tasks(world):
         (good, trapped), modules, (good.output, b""), strict=True
     ):
         archived = {path.name: path.read_bytes() for path in report.kept_in.iterdir()}
-        evidence_files = {"receipt", "manifest", "output", "witness"}
+        evidence_files = {"receipt", "manifest", "output", "witness", "spot-check"}
         assert set(archived) == evidence_files | {"module", "input"}
         assert (archived["output"], archived["module"]) == (output, module)
         proof = check_receipt(
@@ -131,6 +132,11 @@ async def test_task_trace_has_expected_structure(world):
             execution.wasm.execute
             execution.resources.measure
             execution.receipt.generate
+          task.rerun
+            execution.wasm.compile
+            execution.wasm.instantiate
+            execution.wasm.execute
+            execution.resources.measure
           payment.flow
             payment.channel.open
               payment.signature.sign

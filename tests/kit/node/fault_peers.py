@@ -17,6 +17,7 @@ import trio
 from zerostate.errors import NodeNotRunningError, TrapError, ZeroStateError
 from zerostate.evidence.identity import Identity
 from zerostate.evidence.receipt import Receipt, receipt_sha256, seal_receipt
+from zerostate.execution.runner import TaskRun
 from zerostate.execution.signed_manifest import open_manifest
 from zerostate.execution.tracing import record_outcome, record_receipt
 from zerostate.jobs.control import ControlError
@@ -36,6 +37,8 @@ from zerostate.telemetry.sharing import encode_batch, export_encoder
 
 EXPORT_DELAY_S = 5
 
+RERUN_S = 0.1
+
 TRAPS = b"trap"
 """The input on which the program fails. It reverses all others."""
 
@@ -48,14 +51,27 @@ class VirtualRunner:
     """Runs each task for as many tenths of a second as its input has bytes."""
 
     def __init__(self, identity, tracer):
-        self._identity, self._tracer = identity, tracer
+        self._identity, self.tracer = identity, tracer
 
     def current_span(self, _task_id):
         return None
 
+    async def run_again(self, _manifest, _module, task_input):
+        await trio.sleep(RERUN_S)
+        traps = task_input == TRAPS
+        return TaskRun(
+            started_unix_ns=0,
+            ended_unix_ns=0,
+            output=b"" if traps else bytes(task_input)[::-1],
+            exit_code=0,
+            trap="",
+            usage=SimpleNamespace(fuel_used=10**6, memory_peak_bytes=1 << 16),
+            failure=TrapError("unreachable") if traps else None,
+        )
+
     async def execute(self, order):
         manifest = open_manifest(order.manifest, requester=order.requester)
-        with self._tracer.trace_task_execution(
+        with self.tracer.trace_task_execution(
             order.task_id, order.guild_id, input_bytes=len(order.input)
         ) as span:
             started_ns = time.time_ns()
@@ -86,7 +102,7 @@ class VirtualRunner:
                 input_bytes=len(order.input),
                 output_bytes=len(output),
             )
-            with self._tracer.trace_receipt_generation(outcome=outcome) as signing:
+            with self.tracer.trace_receipt_generation(outcome=outcome) as signing:
                 sealed = seal_receipt(self._identity, receipt)
                 record_receipt(signing, envelope=sealed, sha256=receipt_sha256(sealed))
             record_outcome(
@@ -216,8 +232,12 @@ class Peer:
             jobs = JobCommands(
                 layers, tasks, NodeTracer(layers.spans.provider), lambda _: None
             )
-            process.nursery = nursery
-            process.layers, process.methods = layers, tasks.methods() | jobs.methods()
+
+            async def info(_params, _progress):
+                return {"suspects": sorted(layers.requester.suspects())}
+
+            process.nursery, process.layers = nursery, layers
+            process.methods = tasks.methods() | jobs.methods() | {"info": info}
             start_clean(nursery, layers.debts.run)
             start_clean(nursery, recovery.run)
             if layers.earnings is not None:

@@ -188,12 +188,13 @@ class SpotChecker:
         check: Callable[[], Awaitable[None]],
     ) -> None:
         try:
-            receipt = open_receipt(result.receipt)
+            receipt = _verified_receipt(assignment, result)
         except (EvidenceError, WireError):
-            return  # rejected in the next step, like one that another peer has signed
-        executor, submission = assignment.executor, task.submission
-        if receipt.executor != executor:
+            return  # rejected in the next step
+        # A slow host or another engine may explain it, and there is nothing to pay.
+        if why_undecidable(receipt.outcome, receipt.trap) and not receipt.price:
             return
+        executor, submission = assignment.executor, task.submission
         manifest = assignment.files.manifest
         key = submission.job.job_id if submission.job else manifest.module_sha256
         policy = self._policies.get(key) or CheckPolicy(self._random)
@@ -272,12 +273,7 @@ class SpotChecker:
         self, assignment: Assignment, result: pb.TaskResult, task: Task, run: RunCheck
     ) -> RerunVerdict | Finding:
         try:
-            receipt = check_receipt(
-                result.receipt,
-                assignment.expected,
-                outcome=result.outcome,
-                output=result.output,
-            )
+            receipt = _verified_receipt(assignment, result)
         except (EvidenceError, WireError) as exc:
             return RerunVerdict("contradicted", (str(exc),), None)
         # A job and a ballot try a timeout on another executor anyway.
@@ -302,6 +298,15 @@ class SpotChecker:
                 )
         except (ExecutionError, SpotCheckError) as exc:
             return RerunVerdict("undecided", (str(exc),), None)
+
+
+def _verified_receipt(assignment: Assignment, result: pb.TaskResult) -> Receipt:
+    return check_receipt(
+        result.receipt,
+        assignment.expected,
+        outcome=result.outcome,
+        output=result.output,
+    )
 
 
 def _is_free_timeout(receipt: Receipt) -> bool:

@@ -148,6 +148,7 @@ def test_result_is_summarised_unless_details_is_set(node, tmp_path, capsys):
         "         3",
         "         … 10 bytes in total; run: zerostate task result task-1 --output FILE",
         "price    1,025, paid",
+        "check    none",
         "View it at http://page/trace/ab",
     ]
     assert main([*args, "--details"]) == 0
