@@ -23,13 +23,14 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import Final, Literal, Self, TypedDict, TypeVar, Unpack, final
+from typing import Final, Literal, Self, TypedDict, TypeVar, Unpack, final, overload
 
 from typing_extensions import override
 
 from zerostate._base.platform.peers import require_linux
-from zerostate.errors import TaskFailedError
+from zerostate.errors import TaskFailedError, ZeroStateError
 from zerostate.execution.bundle import unpack
+from zerostate.jobs.calls import Calls
 from zerostate.jobs.directories import expand_directories
 from zerostate.jobs.job_directory import SavedOutput
 from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
@@ -159,6 +160,7 @@ class Client:
             raise ValueError(f"retries must be >= 0, got {retries}")
         self._node: Final = connect(None if node is None else Path(node))
         self._runner: Final = JobRunner(self._node, retries=retries, budget=budget)
+        self._calls: Final = Calls(self._node, self._runner)
         self._job_id: Final = new_job_id()
         self._lock: Final = threading.Lock()
         self._is_shut_down = False
@@ -205,7 +207,7 @@ class Client:
         /,
         **options: Unpack[Options],
     ) -> TaskFuture:
-        """Schedule one task, as a child of the current span.
+        """Schedule one task, whose attempts share one span below the current span.
 
         Args:
             module: Path of a WebAssembly module or a Python script.
@@ -222,11 +224,37 @@ class Client:
         part = part_of(program, ids, input_of(task_input, ""))
 
         async def start() -> TaskFuture:
-            future = self._future_of(asyncio.create_task(self._runner.run(part)))
+            future = self._future_of(asyncio.create_task(self._calls.run(part)))
             self._parts[future] = part
             return future
 
         return self._call_unless_shut_down(start)
+
+    @overload
+    def map(
+        self,
+        module: _Path,
+        inputs: Iterable[bytes | _Path],
+        /,
+        *,
+        timeout: float | None = None,
+        output_dir: _Path | None = None,
+        return_exceptions: Literal[False] = False,
+        **options: Unpack[Options],
+    ) -> Iterator[TaskResult]: ...
+
+    @overload
+    def map(
+        self,
+        module: _Path,
+        inputs: Iterable[bytes | _Path],
+        /,
+        *,
+        timeout: float | None = None,
+        output_dir: _Path | None = None,
+        return_exceptions: bool,
+        **options: Unpack[Options],
+    ) -> Iterator[TaskResult | ZeroStateError]: ...
 
     def map(
         self,
@@ -236,14 +264,18 @@ class Client:
         *,
         timeout: float | None = None,
         output_dir: _Path | None = None,
+        return_exceptions: bool = False,
         **options: Unpack[Options],
-    ) -> Iterator[TaskResult]:
+    ) -> Iterator[TaskResult | ZeroStateError]:
         """Schedule one task per input, and return an iterator over the results in order.
 
         The tasks form one job, whose span is a child of the current span. The iterator
         raises the first failure, or `TimeoutError` once `timeout` seconds have passed
         since the call, and then cancels the remaining tasks. See `submit` for the
         other arguments.
+
+        With `return_exceptions`, the iterator yields an input's error in place of its
+        result, and continues. It still raises an error that affects the whole job.
 
         A large generator is read as the results are consumed. With
         `output_dir`, the outputs are saved there, and the job resumes as ``task map`` does.
@@ -255,6 +287,7 @@ class Client:
             "trace_headers": TraceCarrier.inject().headers(),
         }
         job = StreamedJob(self._node, self._runner, _load(module, options), params)
+        job.returns_errors = return_exceptions
         unread: Iterator[Input] = (
             input_of(source, str(number)) for number, source in enumerate(inputs)
         )
@@ -370,6 +403,7 @@ class Client:
             lambda task_input: self._call(start(task_input)),
             lambda: self._loop.call_soon_threadsafe(job.has_all_inputs.set),
             until_s,
+            job.returned_error,
         )
         return self._jobs[running]
 
@@ -477,9 +511,7 @@ def _saved_result(saved: SavedOutput) -> TaskResult:
     )
 
 
-def _until_closed(
-    results: Iterator[TaskResult], job: StreamedJob
-) -> Iterator[TaskResult]:
+def _until_closed(results: Iterator[_Result], job: StreamedJob) -> Iterator[_Result]:
     """Yield results, and then wait until another run can open the job's directory."""
     try:
         yield from results

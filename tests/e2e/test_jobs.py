@@ -145,7 +145,7 @@ def test_client_tasks_continue_the_current_trace(network):
     children = [
         s.name for s in spans if int.from_bytes(s.parent_span_id) == context.span_id
     ]
-    assert sorted(children) == ["job.run", "task.run"]
+    assert sorted(children) == ["job.run", "task.call"]
     with pytest.raises(RuntimeError, match="after shutdown"):
         client.submit(WORD_COUNT)
 
@@ -173,6 +173,36 @@ def test_client_reports_failures(network):
         assert raised.value.reason == "trap"
     with Client(network.node, budget=1) as client:
         assert isinstance(client.submit(WORD_COUNT).exception(), PriceError)
+
+
+def test_call_that_succeeds_after_a_retry_is_one_successful_trace(network):
+    words, terms = b"word\n" * 60_000, {"price": {"base": 0}}
+    with Client(network.node) as client:
+        price = client.submit(WORD_COUNT, words, manifest=terms).result().price
+    # The first attempt gets only a share of the budget, and runs out of fuel.
+    with Client(network.node, budget=price + 10) as client:
+        result = client.submit(WORD_COUNT, words, manifest=terms).result()
+
+    spans = network.spans(result.trace_id)
+    (call,) = (span for span in spans if not span.parent_span_id)
+    assert (call.name, call.status.code) == ("task.call", StatusCode.UNSET)
+    attempts = {
+        attribute(span, "task.attempt"): span
+        for span in spans
+        if span.parent_span_id == call.span_id
+    }
+    assert attribute(attempts[1], "error.type") == "out_of_fuel"
+    assert attribute(attempts[len(attempts)], "task.id") == result.task_id
+
+
+def test_client_map_returns_each_error_beside_the_results(network):
+    inputs = [b"a\n", "missing.txt", b"word\n" * 60_000, b"b c\n"]
+    options = {"manifest": {"limits": {"fuel": 10**6}}, "return_exceptions": True}
+    with Client(network.node) as client:
+        first, missing, large, last = client.map(WORD_COUNT, inputs, **options)
+
+    assert (first.output, last.output) == (b"1 1 2\n", b"1 2 4\n")
+    assert (missing.reason, large.reason) == ("input_file", "out_of_fuel")
 
 
 def test_client_does_not_split_names_at_equals_signs(network, tmp_path):

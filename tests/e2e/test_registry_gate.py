@@ -186,6 +186,8 @@ async def job_scenario(world):
             sha256_module(), job=JobPart("job", "first"), trace_headers=headers
         )
         assert report.error_code is None
+        with tracer.trace_call(TraceCarrier.inject()) as record_outcome:
+            record_outcome("")
         await cancellation_scenario(
             world,
             job=JobPart("job", "second"),

@@ -14,6 +14,8 @@ from concurrent.futures import CancelledError, Future, wait
 from pathlib import Path
 from typing import Final, Generic, NamedTuple, TypeVar, final
 
+from zerostate.errors import ZeroStateError
+
 MAX_INPUTS: Final = 256
 """Four inputs for each worker that a job can use, so that one slow task rarely idles others."""
 
@@ -58,6 +60,7 @@ class ReadAhead(Generic[_Result]):
         schedule: Starts the task for an input.
         on_end: Called once, when no more inputs will be scheduled.
         until_s: The deadline of the results, on the monotonic clock.
+        returned_error: Returns a task's error if it is to be yielded instead of raised.
     """
 
     def __init__(
@@ -67,7 +70,9 @@ class ReadAhead(Generic[_Result]):
         schedule: Callable[[Input], Future[_Result]],
         on_end: Callable[[], object],
         until_s: float | None,
+        returned_error: Callable[[BaseException | None], ZeroStateError | None],
     ) -> None:
+        self._returned_error: Final = returned_error
         self._until_s: Final = until_s
         self._inputs: Final = inputs
         self._schedule: Final = schedule
@@ -95,7 +100,8 @@ class ReadAhead(Generic[_Result]):
     def drain(self, *, waits: bool) -> Exception | None:
         """Schedule the remaining inputs, and return the error that reading them raised, if any.
 
-        If it `waits`, it keeps to the limit, and stops at the first failed task.
+        If it `waits`, it keeps to the limit, and stops at the first failure that `results`
+        would raise.
         """
         if not self._has_ended:
             _logger.warning(
@@ -105,16 +111,20 @@ class ReadAhead(Generic[_Result]):
             if waits and (oldest := self._blocking_future()):
                 wait([oldest])
                 self._release(oldest)
-                failure = "cancelled" if oldest.cancelled() else oldest.exception()
-                if failure:
+                failure = (
+                    CancelledError("cancelled")
+                    if oldest.cancelled()
+                    else oldest.exception()
+                )
+                if failure and not self._returned_error(failure):
                     _logger.warning("a job's remaining inputs are skipped: %s", failure)
                     self.end(CancelledError())
             elif error := self._read():
                 return error
         return None
 
-    def results(self) -> Generator[_Result, None, None]:
-        """Yield the results. The first failure, or closing the generator, cancels the rest."""
+    def results(self) -> Generator[_Result | ZeroStateError, None, None]:
+        """Yield the results. Raising a failure, or closing the generator, cancels the rest."""
         futures, until_s = self._unconsumed, self._until_s
         try:
             while True:
@@ -122,9 +132,10 @@ class ReadAhead(Generic[_Result]):
                 if not futures:
                     break
                 remaining_s = None if until_s is None else until_s - time.monotonic()
-                futures[0].exception(remaining_s)
+                error = self._returned_error(futures[0].exception(remaining_s))
                 self._release(futures[0])
-                yield futures.popleft().result()
+                oldest = futures.popleft()
+                yield error or oldest.result()
             if self._error is not None:
                 raise self._error
         finally:

@@ -170,6 +170,8 @@ class Part:
     on_retry: Callable[[Attempt], None] = field(default=lambda _attempt: None)
     failed_on: list[str] = field(default_factory=list)
     """Executors of the failed attempts, which the node then avoids."""
+    is_submitted: bool = False
+    """Whether any attempt has been sent to the node."""
     is_running: bool = False
     """Whether an executor has the current attempt."""
     is_stopping: bool = False
@@ -443,6 +445,7 @@ class JobRunner:
         if part.span is not None:
             params["trace_headers"] = await part.span.headers()
         is_new: bool | None = None
+        part.is_submitted = True
 
         def on_progress(stage: str, text: str, data: Response) -> None:
             nonlocal is_new
@@ -450,6 +453,9 @@ class JobRunner:
             self.waiting.pop(task_id, None)
             if reason := data.get("waiting"):
                 self.waiting[task_id] = str(reason)
+            if headers := data.get("trace_headers"):
+                # The trace of a call continues even if the node restarts.
+                part.params = {**part.params, "trace_headers": headers}
             if is_new is None:
                 is_new = data.get("is_new") is True
             on_stage(stage if is_new or stage != "task.submitted" else "attached")

@@ -11,7 +11,7 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Final, TypeAlias, final
 
-from zerostate.errors import ZeroStateError
+from zerostate.errors import InputFileError, PriceError, TaskFailedError, ZeroStateError
 from zerostate.jobs.control import ControlClient
 from zerostate.jobs.job_directory import (
     SavedOutput,
@@ -59,6 +59,7 @@ class StreamedJob:
     """The tasks and the span of a job. `run` and `start` need the event loop.
 
     Attributes:
+        returns_errors: Whether the caller receives an input's error as its result.
         has_all_inputs: Set it when no more inputs will be started.
         is_closed: Set when the job has released its output directory.
     """
@@ -81,6 +82,8 @@ class StreamedJob:
         self._inputs = self._cost = 0
         self._unchecked: Final = Counter[str]()
         self._error_code = ""
+        self._hopeless_ids: Final = set[str]()
+        self.returns_errors = False
         self.has_all_inputs: Final = asyncio.Event()
         self.is_closed: Final = threading.Event()
 
@@ -121,6 +124,15 @@ class StreamedJob:
         """The executors that have failed a spot check in earlier runs."""
         return self._resumable.directory.suspects if self._resumable else set()
 
+    def returned_error(self, error: BaseException | None) -> ZeroStateError | None:
+        """Return `error` if it is an input's result, or None if it stops the job."""
+        if not self.returns_errors:
+            return None
+        if isinstance(error, TaskFailedError):
+            return None if error.task_id in self._hopeless_ids else error
+        # Later inputs may have reserved their price, so their results must not be lost.
+        return error if isinstance(error, InputFileError | PriceError) else None
+
     async def settle_earlier_runs(self) -> None:
         """Stop the tasks of a killed run, because this run may never reach their inputs."""
         if self._resumable:
@@ -152,6 +164,9 @@ class StreamedJob:
     async def _process(self, task_input: Input) -> Outcome:
         try:
             outcome = await self._outcome(task_input)
+        except InputFileError:
+            self._span.count_failure()
+            raise
         except ZeroStateError as exc:
             self._error_code = self._error_code or exc.code
             raise
@@ -168,12 +183,16 @@ class StreamedJob:
             )
             part.span = self._span
             attempt = await self._runner.run(part)
+            if part.is_hopeless:
+                self._hopeless_ids.add(attempt.task_id)
             self._cost += attempt.price
             self._unchecked[attempt.unchecked_executor or ""] += 1
             return attempt
         processed = await self._resumable.process(*task_input)
         if processed is None:
             return self._resumable.directory.saved_output(task_input.label)
+        if processed.is_hopeless:
+            self._hopeless_ids.add(processed.attempt.task_id)
         if processed.has_changed:
             _logger.warning("%s changed while it was being processed", task_input.label)
         return processed.attempt

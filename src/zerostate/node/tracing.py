@@ -109,6 +109,20 @@ class NodeTracer(LayerTracer):
         with self.span(spans.JOB_RUN, attributes, context=context) as span:
             yield record
 
+    @contextmanager
+    def trace_call(self, within: TraceCarrier) -> Iterator[Callable[[str], None]]:
+        """Trace all attempts of a task; yield a function that records its error code, if any."""
+
+        def record(error_code: str) -> None:
+            if error_code == "cancelled":
+                span.set_attribute(attr.CANCELLED, value=True)
+            elif error_code:
+                span.set_attribute(attr.ERROR_TYPE, error_code)
+                span.set_status(StatusCode.ERROR, f"failed with {error_code}")
+
+        with self.span(spans.TASK_CALL, {}, context=within.extract()) as span:
+            yield record
+
     def trace_result(
         self, task_id: TaskId, *, executor: PeerId
     ) -> AbstractContextManager[Span]:

@@ -55,6 +55,7 @@ __all__ = [
     "PROGRAM_PHASE",
     "QUEUE_CHECK",
     "REGISTERED",
+    "TASK_CALL",
     "TASK_QUEUE",
     "TASK_RERUN",
     "TASK_RESULT",
@@ -70,6 +71,9 @@ TASK_RUN: Final = SpanSpec(
     "task.run", "INTERNAL", "Run a task, from guild formation to payment"
 )
 JOB_RUN: Final = SpanSpec("job.run", "INTERNAL", "Run one module over many inputs")
+TASK_CALL: Final = SpanSpec(
+    "task.call", "INTERNAL", "Run a task of the Python client, with its retries"
+)
 TASK_RESULT: Final = SpanSpec(
     "task.result", "INTERNAL", "Wait for the executor's result"
 )
@@ -254,6 +258,7 @@ TELEMETRY_DOCTOR: Final = SpanSpec(
 REGISTERED: Final[tuple[SpanSpec, ...]] = (
     TASK_RUN,
     JOB_RUN,
+    TASK_CALL,
     TASK_RESULT,
     TASK_QUEUE,
     TASK_TRANSFER_INPUT,

@@ -40,6 +40,26 @@ def split_tasks(trace: Trace) -> dict[str, Trace]:
     return {key: Trace(trace.trace_id, tuple(group)) for key, group in groups.items()}
 
 
+def retried_attempts(trace: Trace) -> set[str]:
+    """Return the ids of the attempts that a later one of the same ``task.call`` replaces."""
+    calls: dict[str | None, str | None] = {
+        span.span_id: span.parent_span_id
+        for span in trace.spans
+        if span.name == spans.TASK_CALL.name
+    }
+    attempts: dict[str | None, list[str]] = {}
+    for span in sorted(trace.spans, key=lambda span: span.start_ns):
+        call_id, task_id = span.parent_span_id, _task_of(span)
+        if span.name == spans.TASK_RUN.name and call_id in calls and task_id:
+            # After a restart of the node, a call continues below its earlier span.
+            for _ in calls:  # bounded, because untrusted spans may form a cycle
+                if calls[call_id] not in calls:
+                    break
+                call_id = calls[call_id]
+            attempts.setdefault(call_id, []).append(task_id)
+    return {each for ids in attempts.values() for each in ids if each != ids[-1]}
+
+
 def _is_nested(span: TraceSpan) -> bool:
     """Return whether `span` may have sibling tasks; the root ``task.run`` has none."""
     return span.name == spans.TASK_RUN.name and span.parent_span_id is not None

@@ -14,7 +14,7 @@ from kit.node.task_world import TASKS
 from zerostate import client as client_module
 from zerostate.cli.task import map_run
 from zerostate.client import Client
-from zerostate.errors import ConfigError, PriceError, ProcessError
+from zerostate.errors import ConfigError, PriceError, ProcessError, TaskFailedError
 from zerostate.jobs import read_ahead
 from zerostate.jobs.control import ControlError
 from zerostate.jobs.options import TaskOptions
@@ -36,7 +36,7 @@ class UpperCaseNode:
 
     def __init__(self):
         self.reports, self.totals = {}, []
-        self.extra = {}
+        self.extra, self.call_errors = {}, []
         self.running = set()
         self.is_response_lost = False
 
@@ -49,6 +49,8 @@ class UpperCaseNode:
         elif method == "job_end":
             self.totals.append(params)
             self._ended.set()
+        elif method == "call_end":
+            self.call_errors.append(params["error"])
         elif method == "job_submit":
             if _input_of(params) == b"endless":
                 self.running.add(params["task_id"])
@@ -314,3 +316,66 @@ def test_cancelled_job_keeps_its_known_number_of_inputs(node):
 
     [totals] = node.totals
     assert totals.get("inputs", 20) == 20
+
+
+def _fail_with(node, monkeypatch, code, bad_input):
+    submit = node._submit
+
+    def fail_one(params, on_progress):
+        if _input_of(params) == bad_input:
+            raise ControlError(code, "it failed", {})
+        return submit(params, on_progress)
+
+    monkeypatch.setattr(node, "_submit", fail_one)
+
+
+@pytest.mark.parametrize("output_dir", [None, "out"])
+@pytest.mark.parametrize("is_read_after_shutdown", [False, True])
+def test_returned_error_does_not_stop_the_job(
+    node, monkeypatch, output_dir, is_read_after_shutdown
+):
+    _fail_with(node, monkeypatch, "trap", b"x1")
+    with Client() as client:
+        results = client.map(
+            MODULE, _inputs(10), output_dir=output_dir, return_exceptions=True
+        )
+        if is_read_after_shutdown:
+            client.shutdown()
+        first, error, *others = results
+
+    assert error.reason == "trap"
+    assert _outputs([first, *others]) == [b"X%d" % n for n in range(10) if n != 1]
+    assert (node.totals[0]["completed"], node.totals[0]["failed"]) == (9, 1)
+
+
+@pytest.mark.parametrize("output_dir", [None, "out"])
+def test_failure_of_the_whole_job_is_raised_despite_return_exceptions(
+    node, monkeypatch, output_dir
+):
+    _fail_with(node, monkeypatch, "invalid_module", b"x0")
+    with Client() as client, pytest.raises(TaskFailedError):
+        list(
+            client.map(
+                MODULE, _inputs(10), output_dir=output_dir, return_exceptions=True
+            )
+        )
+
+
+def test_inputs_beyond_the_budget_are_returned_as_errors():
+    terms = {"price": {"base": PRICE, "max_total": PRICE}}
+    with Client(budget=PRICE) as client:
+        paid, unpaid = client.map(
+            MODULE, [b"a", b"b"], manifest=terms, return_exceptions=True
+        )
+
+    assert paid.output == b"A"
+    assert isinstance(unpaid, PriceError)
+
+
+def test_call_reports_its_final_outcome_to_the_node(node, monkeypatch):
+    _fail_with(node, monkeypatch, "trap", b"bad")
+    with Client() as client:
+        client.submit(MODULE, b"bad").exception()
+        client.submit(MODULE, b"good").result()
+
+    assert node.call_errors == ["trap", ""]

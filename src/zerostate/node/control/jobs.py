@@ -6,6 +6,7 @@ node records the job's span and makes submission and retry safe to repeat.
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import cached_property
 from typing import Final, final
 
 import trio
@@ -14,6 +15,7 @@ from zerostate.errors import InvalidQueryError, TaskNotFoundError
 from zerostate.evidence.receipt import receipt_sha256
 from zerostate.execution.manifest import MAX_AMOUNT
 from zerostate.ids import TaskId, parse_task_id
+from zerostate.node.control.calls import CallSpans
 from zerostate.node.control.record import TaskRecord, result_or_raise
 from zerostate.node.control.server import Method, Params, identifier, integer, text
 from zerostate.node.control.task_request import submission_of, trace_headers
@@ -48,12 +50,17 @@ class JobCommands:
         self._running: Final[dict[str, tuple[RecordJobTotals, trio.Event]]] = {}
         self._starting: Final[set[TaskId]] = set()
 
+    @cached_property
+    def _calls(self) -> CallSpans:
+        return CallSpans(self._tracer, self._tasks.nursery)
+
     def methods(self) -> dict[str, Method]:
         return {
             "job_run": self.run,
             "job_update": self.update,
             "job_end": self.end,
             "job_submit": self.submit,
+            "call_end": self.end_call,
             "task_is_paid": self.is_paid,
             "task_abandon": self.abandon,
         }
@@ -122,9 +129,30 @@ class JobCommands:
         The response is that of ``task_result``. If the client disconnects, the task is
         cancelled unless an executor has accepted it.
 
+        The attempts with one ``call_id`` share a ``task.call`` span until ``call_end``.
+        The stage ``task.submitted`` then has that span's ``trace_headers``.
+
         Raises:
             TaskNotFoundError: The id was used by a paid task whose record has expired.
         """
+        if not params.get("call_id"):
+            return await self._submit(params, progress, {})
+        call_id, within = _name(params, "call_id"), trace_headers(params)
+        async with self._calls.attempt(call_id, within) as headers:
+            call = {"trace_headers": headers}
+            return await self._submit({**params, **call}, progress, call)
+
+    async def end_call(
+        self, params: Params, _progress: Progress
+    ) -> Mapping[str, object]:
+        """End the span of ``call_id``, as failed if ``error`` has a code."""
+        error_code = _name(params, "error") if params.get("error") else ""
+        self._calls.end(_name(params, "call_id"), error_code)
+        return {}
+
+    async def _submit(
+        self, params: Params, progress: Progress, call: Mapping[str, object]
+    ) -> Mapping[str, object]:
         task_id = identifier(params, "task_id", parse_task_id)
         part = JobPart(
             _name(params, "job_id"),
@@ -142,7 +170,8 @@ class JobCommands:
             self._starting.remove(task_id)
         queue, waiting = self._layers.requester.queue, ""
         try:
-            await progress("task.submitted", task_id, {"is_new": existing is None})
+            submitted = {"is_new": existing is None, **call}
+            await progress("task.submitted", task_id, submitted)
             while task.result is None and not _is_accepted(task):
                 with trio.move_on_after(STATUS_INTERVAL_S):
                     await task.changed.wait()

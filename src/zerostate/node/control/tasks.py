@@ -90,7 +90,7 @@ class TaskCommands:
         self._records = TaskRecords(layers.archive, max_cached)
         self._layers = layers
         self._requester = layers.requester
-        self._nursery = nursery
+        self.nursery = nursery
         self._clock = layers.clock
         self._trace_url = trace_url
         self._running: dict[TaskId, _RunningTask] = {}
@@ -132,7 +132,7 @@ class TaskCommands:
         report = TaskReport(task_id, is_in_job=submission.job is not None)
         task = self._records.start(report.task_id)
         run = partial(self._requester.run, submission)
-        start_clean(self._nursery, self._run, run, report, task)
+        start_clean(self.nursery, self._run, run, report, task)
         await task.wait_stage()
         if not task.stages and task.error is not None:
             # The task failed before it was persisted, so its id would not survive a
@@ -340,7 +340,7 @@ class TaskCommands:
         task = self._records[task_id]
         stages = len(task.stages)
         report = TaskReport(task_id, pending.trace_id)
-        start_clean(self._nursery, self._run, self._requester.run_again, report, task)
+        start_clean(self.nursery, self._run, self._requester.run_again, report, task)
         await task.wait_stage(after=stages)
 
     async def _run(self, run: Run, report: TaskReport, task: TaskRecord) -> None:

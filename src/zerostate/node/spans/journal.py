@@ -35,6 +35,7 @@ JOURNAL_NAME: Final = "spans.journal"
 
 _ANCESTOR_NAMES: Final = (
     spans.JOB_RUN.name,
+    spans.TASK_CALL.name,
     spans.TASK_RUN.name,
     spans.TASK_RESULT.name,
 )

@@ -19,7 +19,7 @@ LINGER_S: Final = 60
 
 _SWEEP_INTERVAL_S: Final = 10
 
-_ROOT_NAMES: Final = (spans.TASK_RUN.name, spans.JOB_RUN.name)
+_ROOT_NAMES: Final = (spans.TASK_RUN.name, spans.TASK_CALL.name, spans.JOB_RUN.name)
 
 
 class Parent(NamedTuple):
@@ -105,8 +105,8 @@ class CollectedTask:
 class CollectedTasks:
     """The tasks for which this peer accepts spans.
 
-    A span belongs to its nearest ``task.run`` or ``job.run`` ancestor. If its parent is
-    unknown, it belongs to the oldest task of its trace.
+    A span belongs to its nearest ``task.run``, ``task.call`` or ``job.run`` ancestor. If
+    its parent is unknown, it belongs to the oldest task of its trace.
     """
 
     def __init__(self) -> None:

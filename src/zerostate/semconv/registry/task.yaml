@@ -167,7 +167,7 @@ spans:
     name: {note: task.run}
     kind: internal
     brief: Run a task, from guild formation to payment
-    note: The root of the task's trace, unless it is part of a job or continues its caller's trace.
+    note: The root of the task's trace, unless it is part of a job or a call, or continues its caller's trace.
     stability: development
     annotations: {constant: TASK_RUN}
     entity_associations: [zerostate.peer]
@@ -220,6 +220,18 @@ spans:
       - {ref: job.suspect_outputs, requirement_level: {conditionally_required: The run ended with any.}}
       - {ref: job.suspects, requirement_level: {conditionally_required: The run ended with any.}}
       - {ref: job.cost, requirement_level: {conditionally_required: The client ended the run.}}
+      - ref_group: zerostate.outcome
+  - type: task.call
+    name: {note: task.call}
+    kind: internal
+    brief: Run a task of the Python client, with its retries
+    note: >-
+      The parent of one `task.run` per attempt of `Client.submit`. It has the outcome that the
+      caller received.
+    stability: development
+    annotations: {constant: TASK_CALL}
+    entity_associations: [zerostate.peer]
+    attributes:
       - ref_group: zerostate.outcome
   - type: task.result
     name: {note: task.result}

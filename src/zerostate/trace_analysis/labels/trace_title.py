@@ -47,7 +47,7 @@ _NAMED_ROUTE: Final = re.compile(r"(?:[A-Z]+ )?(/\S*)")
 _PATH: Final = re.compile(r"(?:\w+://[^/?#]*)?([^?#]*)")
 _PARAMETER: Final = re.compile(r"[{:<\[]")
 
-_TASK_SPANS: Final = ("task.run", "job.run", "execution.task")
+_TASK_SPANS: Final = ("task.run", "task.call", "job.run", "execution.task")
 _PEER_MESSAGES: Final = ("p2p.", "guild.")
 
 Purpose: TypeAlias = Literal["request", "background", "health_check"]
