@@ -25,7 +25,7 @@ from zerostate.verification.related_traces import (
 )
 from zerostate.verification.settlement import Settlement
 from zerostate.verification.span_selection import is_finished, last_run
-from zerostate.verification.task_split import split_tasks
+from zerostate.verification.task_split import retried_attempts, split_tasks
 from zerostate.verification.traces import Trace as TaskTrace
 from zerostate.verification.verdict import TraceVerdict
 
@@ -41,6 +41,8 @@ def task_summaries(
     """
     converted = read_trace(trace)
     tasks = split_tasks(converted)
+    for task_id in retried_attempts(converted):
+        tasks.pop(task_id, None)
     newest = sorted(
         tasks.values(), key=lambda task: (_has_ended(task), -task.spans[0].start_ns)
     )[:limit]
@@ -68,7 +70,9 @@ def select_task(trace: Trace, task_id: str | None) -> TaskTrace:
     tasks = split_tasks(converted)
     if tasks and task_id is not None and task_id not in tasks:
         raise TraceNotFoundError(f"trace contains no task {task_id[:80]!r}")
-    return tasks.get(task_id or next(iter(tasks), ""), converted)
+    retried = retried_attempts(converted)
+    first_id = next((each for each in tasks if each not in retried), "")
+    return tasks.get(task_id or first_id, converted)
 
 
 def channel_of(task: TaskTrace) -> str | None:

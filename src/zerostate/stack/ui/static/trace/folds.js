@@ -93,7 +93,9 @@ export const hasOnlyDuplicates = ({ children }) =>
  * @returns {Span[]} None, unless the trace is that of one task.
  */
 export function taskSteps({ spans, roots }) {
-  const root = roots.find((node) => node.type === "span" && node.name === "task.run");
+  const root = roots.find(
+    (node) => node.type === "span" && ["task.run", "task.call"].includes(node.name),
+  );
   if (!root || spans.length <= MAX_EXPANDED_TASK_SPANS) return [];
   const expanded = new Set([root]);
   for (const span of spans) {
