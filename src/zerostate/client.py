@@ -403,7 +403,7 @@ class Client:
             lambda task_input: self._call(start(task_input)),
             lambda: self._loop.call_soon_threadsafe(job.has_all_inputs.set),
             until_s,
-            job.returned_error,
+            returned_error=job.returned_error,
         )
         return self._jobs[running]
 

@@ -70,6 +70,7 @@ class ReadAhead(Generic[_Result]):
         schedule: Callable[[Input], Future[_Result]],
         on_end: Callable[[], object],
         until_s: float | None,
+        *,
         returned_error: Callable[[BaseException | None], ZeroStateError | None],
     ) -> None:
         self._returned_error: Final = returned_error
