@@ -42,7 +42,7 @@ _HINTS: Final = {
     "peer_denied": "check group, allow and deny in the node's settings; 'zerostate node peers' "
     "lists bans, and 'zerostate node unban' lifts one",
     "not_reproduced": "add an executor; see 'Verification' in the manual",
-    "task_not_found": "a node retains only its 1,000 most recent tasks, across restarts",
+    "task_not_found": "a node deletes tasks beyond its evidence_max_age_s or evidence_max_bytes",
     "executor_busy": "wait longer for a free executor ('zerostate task submit --queue'), "
     "or add executors or workers",
     "spot_check": "add an executor; see 'Verification' in the manual",

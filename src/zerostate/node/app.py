@@ -182,6 +182,7 @@ async def _serve(
             start_clean(nursery, layers.payments.reach_chain)
             start_clean(nursery, supervise, "paying debts", layers.debts.run)
             start_clean(nursery, recovery.run)
+            start_clean(nursery, supervise, "expiring evidence", layers.archive.run)
             start_clean(nursery, supervise, "finding duplicates", layers.duplicates.run)
             if layers.group is not None and not layers.group.is_owner:
                 start_clean(nursery, supervise, "group roster", layers.group.follow)
@@ -332,7 +333,11 @@ async def open_layers(
         history = await stack.enter_async_context(
             open_history(config.data_dir / HISTORY_NAME)
         )
-        archive = TaskArchive(config.data_dir / TASKS_NAME)
+        archive = TaskArchive(
+            config.data_dir / TASKS_NAME,
+            max_age_s=config.evidence_max_age_s,
+            max_bytes=config.evidence_max_bytes,
+        )
         task_payments = TaskPayments(
             channels, tracer=payment_tracer, deposit=Minor(config.channel_deposit)
         )

@@ -26,8 +26,10 @@ from zerostate.guild.config import MAX_HEARTBEAT_INTERVAL_S
 from zerostate.guild.membership import EXECUTES, MAX_CAPABILITIES
 from zerostate.ids import PeerId
 from zerostate.node.config_checks import check_capabilities, check_chain, check_trust
-from zerostate.node.group.roster import BackendName
+from zerostate.node.group.chain import GroupChain
+from zerostate.node.group.roster import BackendName, GroupSettings
 from zerostate.node.ops.address import ListenAddress
+from zerostate.node.storage import archive
 from zerostate.node.storage.data_dir import SOCKET_NAME
 from zerostate.node.storage.earnings import MAX_EARNINGS
 from zerostate.p2p import P2PConfig
@@ -185,6 +187,14 @@ class NodeConfig(BaseModel):
     spot_check_by: Literal["local", "executor"] = "local"
     """Where spot checks run, unless a task specifies it: in this peer's sandbox, or on a
     second executor, which is paid for them."""
+
+    evidence_max_age_s: Annotated[int, Field(ge=86_400)] = archive.MAX_AGE_S
+    """How long to retain the receipts, outputs and records of submitted tasks, in seconds:
+    at least a day. Unpaid tasks do not expire."""
+
+    evidence_max_bytes: Annotated[int, Field(ge=archive.MIN_BYTES)] = archive.MAX_BYTES
+    """Limit of the disk space of that evidence, in bytes: at least 256 MiB. The oldest paid
+    tasks are deleted first."""
 
     observes: bool = False
     """Join guilds as an observer, which offers no capabilities and only receives

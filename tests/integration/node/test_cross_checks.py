@@ -207,8 +207,8 @@ async def test_check_is_counted_after_the_archive_has_evicted_its_task(tmp_path)
         archive = world.layers["requester"].archive
 
         async def progress(stage, _text, _data=None):
-            if stage == "task.checking":  # as after 1,000 shorter tasks
-                archive._evict_one()
+            if stage == "task.checking":  # as after many shorter tasks
+                archive._evict(next(iter(archive._recent)))
 
         world.progress = progress
         report = await world.run(sha256_module())

@@ -71,9 +71,8 @@ class FakeArchive:
         assert name == "record"
         return self.records.get(task_id)
 
-    async def tasks_with_file(self, name):
-        assert name == "record"
-        return tuple(self.records)
+    async def newest(self, limit, _executors):
+        return list(reversed(self.records))[:limit]
 
 
 class TaskCommandsHarness:

@@ -2,7 +2,7 @@
 
 import json
 from collections import OrderedDict
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, Self, final
@@ -26,6 +26,10 @@ MAX_CACHED_RECORDS: Final = 1_000
 
 The oldest finished task is evicted first, and is then read from the archive.
 """
+
+MAX_OVERTAKEN: Final = 1_000
+"""Additional records that a listing reads, because the archive orders tasks by their last
+change and not by their start. That many tasks can be in progress at once."""
 
 ROUTINE_STAGES: Final = {
     "task.started",
@@ -203,13 +207,31 @@ class TaskRecords:
                 f"cannot read the record of {task_id}: {exc}"
             ) from exc
 
-    async def all(self) -> dict[TaskId, TaskRecord]:
-        records = dict(self._tasks)
-        for task_id in await self._archive.tasks_with_file(RECORD_NAME):
-            if task_id not in records:
-                with suppress(TaskNotFoundError):
-                    records[task_id] = await self.find(task_id) or TaskRecord()
-        return records
+    async def newest(
+        self, limit: int, suspects: Collection[str] | None = None
+    ) -> list[tuple[TaskId, TaskRecord]]:
+        """Return the records of the last started tasks, newest first.
+
+        `suspects` selects the unchecked results of these executors.
+        """
+
+        def is_selected(record: TaskRecord) -> bool:
+            is_match = suspects is None or record.unchecked_executor in suspects
+            return is_match and bool(record.stages)
+
+        records = {key: each for key, each in self._tasks.items() if is_selected(each)}
+        remaining = limit + MAX_OVERTAKEN
+        wanted = remaining if suspects is None else None
+        for task_id in await self._archive.newest(wanted, suspects):
+            with suppress(TaskNotFoundError):
+                if (record := await self.find(task_id)) and is_selected(record):
+                    records[task_id] = record
+                    remaining -= 1
+            if not remaining:
+                break
+        return sorted(
+            records.items(), key=lambda item: item[1].stages[0].at_unix_ns, reverse=True
+        )[:limit]
 
     async def end(
         self,

@@ -191,22 +191,11 @@ class TaskCommands:
         ``suspect`` selects the unchecked results of executors that failed a spot check.
         """
         limit = integer(params, "limit", DEFAULT_LISTED, MAX_CACHED_RECORDS)
-        records = await self._records.all()
-        if params.get("suspect"):
-            suspects = self._requester.suspects()
-            records = {
-                task_id: record
-                for task_id, record in records.items()
-                if record.unchecked_executor in suspects
-            }
-        newest = sorted(
-            ((task_id, record) for task_id, record in records.items() if record.stages),
-            key=lambda item: item[1].stages[0].at_unix_ns,
-            reverse=True,
-        )
+        suspects = self._requester.suspects() if params.get("suspect") else None
+        newest = await self._records.newest(limit, suspects)
         executing = self._layers.executing
         return {
-            "tasks": [self._summary(*item) for item in newest[:limit]],
+            "tasks": [self._summary(*item) for item in newest],
             "waiting": self._requester.queue.wait_reasons(),
             "executing": [] if executing is None else list(executing.summaries()),
             "executed": [] if executing is None else list(executing.finished)[:limit],

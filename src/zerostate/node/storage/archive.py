@@ -4,40 +4,67 @@ import logging
 import os
 import shutil
 from collections import OrderedDict
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from errno import EEXIST
+from itertools import islice
 from pathlib import Path
 from typing import Final, final
 
 import trio
 
 from zerostate._base.files import replace_atomically, write_new
-from zerostate.errors import ConfigError, StoreCorruptError, StoreUnavailableError
+from zerostate.clock import Clock, SystemClock
+from zerostate.errors import (
+    ConfigError,
+    StoreCorruptError,
+    StoreError,
+    StoreUnavailableError,
+)
 from zerostate.ids import TaskId, parse_task_id
+from zerostate.node.storage.archive_index import ArchiveIndex, Entry
 from zerostate.node.storage.disk import (
     DIRECTORY_MODE,
     DRAFT_SUFFIX,
     MIN_FREE_BYTES,
     SPARE_NAMES,
     SharedFileStore,
+    load_json,
 )
+from zerostate.units import NS_PER_S
 
-MAX_TASKS: Final = 1_000
-"""Maximum number of archived tasks. The oldest task without a debt is evicted first."""
+MAX_AGE_S: Final = 365 * 86_400
+"""Default retention period: about the longest lifetime of a payment channel."""
 
-MAX_BYTES: Final = 1 << 30
-"""Maximum total size of the archive. A single output can be up to 64 MiB."""
+MAX_BYTES: Final = 4 << 30
+"""Default limit of the evidence's disk space. A single output can be up to 64 MiB."""
+
+MIN_BYTES: Final = 256 << 20
+"""Evidence that is retained on a full disk, so that another program cannot displace it all."""
+
+BLOCK_BYTES: Final = 4096
+"""Unit of disk space on common file systems. Most files of a task are much smaller."""
+
+RECENT_TASKS: Final = 5_000
+"""Number of paid tasks that retain their module and input, and are read at startup.
+
+Older ones are in the index. ext4 allows 65,000 links to a shared module.
+"""
+
+BATCH_TASKS: Final = 64
+"""Number of tasks that enter or leave the index in one transaction."""
+
+EXPIRY_INTERVAL_S: Final = 3600.0
 
 MAX_SPARE_BYTES: Final = 256 << 20
-"""The share of `MAX_BYTES` available for modules and inputs.
+"""Limit of the modules and inputs, in addition to that of the evidence.
 
 A task has up to 64 MiB of them, so at least the last four tasks can be replayed. They
-are evicted oldest first, and before any evidence.
+are evicted oldest first.
 """
 
 RESERVED_BYTES: Final = MIN_FREE_BYTES + (128 << 20)
-"""Disk space that modules and inputs leave free: enough to start another task, and to
+"""Disk space that the archive leaves free: enough to start another task, and to
 store the largest input and output."""
 
 RECEIPT_NAME: Final = "receipt"
@@ -64,7 +91,7 @@ SPOT_CHECK_NAME: Final = "spot-check"
 DEBT_NAME: Final = "debt"
 """File that marks a task as unpaid.
 
-Unpaid tasks are evicted last, because they cannot be paid without their evidence.
+Unpaid tasks do not expire and are evicted last, because paying them needs their evidence.
 """
 
 SHARED_NAME: Final = "shared"
@@ -84,7 +111,7 @@ _logger: Final = logging.getLogger("zerostate.node")
 
 @final
 class TaskArchive:
-    """A size-limited archive with one private directory per task.
+    """An archive with one private directory per task, limited by age and size.
 
     Must be created in a trio task. Task directories are created atomically, so a crash
     never leaves a partial one. `max_spare_bytes` limits modules and inputs, after
@@ -98,24 +125,41 @@ class TaskArchive:
         self,
         directory: Path,
         *,
-        max_tasks: int = MAX_TASKS,
+        max_age_s: float = MAX_AGE_S,
         max_bytes: int = MAX_BYTES,
         max_spare_bytes: int = MAX_SPARE_BYTES,
+        clock: Clock | None = None,
     ) -> None:
         self._directory = directory.absolute()
-        self._max_tasks = max_tasks
+        self._max_age_ns = round(max_age_s * NS_PER_S)
+        self._clock = clock or SystemClock()
         self._max_bytes = max_bytes
         self._max_spare_bytes = max_spare_bytes
         self._spare = SharedFileStore(self._directory / SHARED_NAME)
         self._io_limiter = trio.CapacityLimiter(1)
+        self._index = ArchiveIndex(self._directory)
+        # The tasks that are not in the index, oldest first. They include all unpaid ones.
+        self._recent = OrderedDict[TaskId, Entry]()
+        self._recent_bytes = 0
+        self._unpaid = set[TaskId]()
         try:
             self._directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
-            _remove_drafts(self._directory)
-            self._sizes = OrderedDict(_scan(self._directory))
-            self._spare.restore(self._directory / task_id for task_id in self._sizes)
+            self._restore()
         except OSError as exc:
             raise ConfigError(f"data_dir: {directory}: {exc.strerror}") from exc
-        self._evict_to_fit(0)
+
+    def _restore(self) -> None:
+        names = _remove_drafts(self._directory)
+        entries = []
+        for name in self._index.restore(names):
+            # Ignore unrelated entries.
+            with suppress(ValueError, OSError):
+                entries.append(self._scan(parse_task_id(name)))
+        for entry in sorted(entries, key=lambda entry: entry.modified_ns):
+            self._track(entry)
+        self._spare.restore(self._directory / task_id for task_id in self._recent)
+        self._index_older()
+        self._evict_spare(0, {})
 
     def link_from(self, directory: Path) -> None:
         """Reuse the files of another `SharedFileStore` instead of writing copies."""
@@ -130,7 +174,7 @@ class TaskArchive:
         """Archive a task's evidence; return its directory, or None after logging a failure.
 
         `spare` holds the files needed for a replay, keyed by `SPARE_NAMES`. They are
-        skipped if space is short, and evicted before any evidence.
+        skipped if space is short, and evicted before any evidence is.
         """
         return await trio.to_thread.run_sync(
             self._store, task_id, files, spare or {}, limiter=self._io_limiter
@@ -143,11 +187,20 @@ class TaskArchive:
         )
 
     async def reclaim_space(self) -> None:
-        """Evict modules and inputs until `RESERVED_BYTES` are free. Evidence is retained."""
+        """Free `RESERVED_BYTES`: evict modules and inputs, then evidence beyond `MIN_BYTES`."""
         if self._unreserved_bytes() < 0:
-            await trio.to_thread.run_sync(
-                self._evict_spare, 0, {}, limiter=self._io_limiter
-            )
+            await self.expire()
+
+    async def expire(self) -> None:
+        """Evict the tasks beyond the limits, in batches that do not hold up other calls."""
+        while await trio.to_thread.run_sync(self._expire, limiter=self._io_limiter):
+            pass
+
+    async def run(self) -> None:
+        """Apply the limits now and then periodically, until cancelled."""
+        while True:
+            await self.expire()
+            await trio.sleep(EXPIRY_INTERVAL_S)
 
     def directory_of(self, task_id: TaskId) -> Path:
         return self._directory / task_id
@@ -178,60 +231,89 @@ class TaskArchive:
             self._tasks_with_file, name, limiter=self._io_limiter
         )
 
+    async def newest(
+        self, limit: int | None, executors: Collection[str] | None = None
+    ) -> list[TaskId]:
+        """Return the ids of the last modified tasks, newest first.
+
+        `executors` selects the tasks whose record has a receipt from one of them.
+        """
+        return await trio.to_thread.run_sync(
+            self._newest, limit, executors, limiter=self._io_limiter
+        )
+
+    def _newest(
+        self, limit: int | None, executors: Collection[str] | None
+    ) -> list[TaskId]:
+        task_ids = [
+            task_id
+            for task_id in reversed(self._recent)
+            if executors is None or self._executor_of(task_id) in executors
+        ]
+        try:
+            task_ids += self._index.newest(limit, executors)
+        except OSError as exc:
+            raise StoreUnavailableError(str(exc.strerror)) from exc
+        return task_ids[:limit]
+
     def _tasks_with_file(self, name: str) -> tuple[TaskId, ...]:
-        return tuple(task_id for task_id in self._sizes if self._has(task_id, name))
+        if name == DEBT_NAME:
+            return tuple(filter(self._unpaid.__contains__, self._recent))
+        oldest = reversed(self._newest(None, None))
+        return tuple(
+            each for each in oldest if (self._directory / each / name).exists()
+        )
 
     def _remove(self, task_id: TaskId, name: str) -> None:
         path = self._directory / task_id / name
-        size = _size(path)
         try:
-            path.unlink(missing_ok=True)
+            if path.exists():
+                self._reopen(task_id)
+                path.unlink()
+                self._track(self._scan(task_id))
         except OSError as exc:
             _logger.warning(
                 "failed to delete the %s file of %s: %s", name, task_id, exc
             )
-        else:
-            if task_id in self._sizes:
-                self._sizes[task_id] -= size
 
     def _add(self, task_id: TaskId, name: str, data: bytes) -> bool:
-        if task_id not in self._sizes:
-            return self._store(task_id, {name: data}, {}) is not None
         task_dir = self._directory / task_id
-        # Remove the task from the index, so that it cannot evict itself.
-        old_size = self._sizes.pop(task_id)
-        size = old_size - _size(task_dir / name) + len(data)
-        self._evict_to_fit(size)
+        if not task_dir.exists():
+            return self._store(task_id, {name: data}, {}) is not None
         try:
+            self._reopen(task_id)
+            growth_bytes = _disk_bytes(len(data)) - _disk_bytes(_size(task_dir / name))
+            self._evict_to_fit(task_id, growth_bytes, {})
             replace_atomically(task_dir / name, data)
         except OSError as exc:
             _logger.warning(
                 "failed to archive the %s file of %s: %s", name, task_id, exc
             )
-            self._sizes[task_id] = old_size
             return False
-        self._sizes[task_id] = size
+        self._on_write(task_id)
         return True
 
     def _store(
         self, task_id: TaskId, files: Mapping[str, bytes], spare: Mapping[str, bytes]
     ) -> Path | None:
-        size = sum(map(len, files.values()))
+        size = BLOCK_BYTES + sum(_disk_bytes(len(data)) for data in files.values())
         task_dir = self._directory / task_id
         draft = self._directory / (task_id + DRAFT_SUFFIX)
         backup = self._directory / (task_id + _BACKUP_SUFFIX)
-        has_room = self._evict_to_fit(size, spare)
         try:
+            if is_replacement := task_dir.exists():
+                self._reopen(task_id)
+            has_room = self._evict_to_fit(task_id, size, spare)
             draft.mkdir(mode=DIRECTORY_MODE)
             for name, data in files.items():
                 write_new(draft / name, data)
             if has_room:
                 self._link(draft, spare, task_id)
-            if is_replacement := task_dir.exists():
+            if is_replacement:
                 # A failure was archived earlier, and a late result has now arrived.
                 _check_new(files, task_dir)
                 self._spare.release(task_dir)
-                size += _link_others(task_dir, draft)
+                _link_others(task_dir, draft)
                 task_dir.rename(backup)
             draft.rename(task_dir)
         except OSError as exc:
@@ -243,9 +325,8 @@ class TaskArchive:
         else:
             if is_replacement:
                 shutil.rmtree(backup, ignore_errors=True)
-            self._sizes.pop(task_id, None)
-            self._sizes[task_id] = size
             self._spare.adopt(task_dir)
+            self._on_write(task_id)
             return task_dir
         finally:
             self._spare.drop_unused()
@@ -259,47 +340,151 @@ class TaskArchive:
                 "failed to archive the module and input of %s: %s", task_id, exc
             )
 
+    def _scan(self, task_id: TaskId) -> Entry:
+        """Read a task's entry from its directory, and note whether the task is unpaid."""
+        with os.scandir(f"{self._directory}/{task_id}") as found:
+            files = {f.name: f.stat() for f in found if f.name not in SPARE_NAMES}
+        if DEBT_NAME in files:
+            self._unpaid.add(task_id)
+        else:
+            self._unpaid.discard(task_id)
+        # The directory's own time also changes when its module and input are evicted.
+        modified_ns = max((each.st_mtime_ns for each in files.values()), default=0)
+        size = BLOCK_BYTES + sum(_disk_bytes(each.st_size) for each in files.values())
+        return Entry(task_id, modified_ns, size)
+
+    def _track(self, entry: Entry) -> None:
+        if earlier := self._recent.get(entry.task_id):
+            self._recent_bytes -= earlier.size_bytes
+        self._recent[entry.task_id] = entry
+        self._recent_bytes += entry.size_bytes
+
+    def _untrack(self, task_id: TaskId) -> None:
+        self._recent_bytes -= self._recent.pop(task_id).size_bytes
+        self._unpaid.discard(task_id)
+        self._spare.release(self._directory / task_id)
+
+    def _reopen(self, task_id: TaskId) -> None:
+        """Take a task out of the index before it changes, so that a crash leaves no stale entry."""
+        if task_id not in self._recent:
+            entry = self._scan(task_id)
+            self._index.remove([task_id])
+            self._track(entry)
+
+    def _on_write(self, task_id: TaskId) -> None:
+        try:
+            self._track(self._scan(task_id))
+        except OSError as exc:
+            _logger.warning("failed to read the directory of %s: %s", task_id, exc)
+        else:
+            self._recent.move_to_end(task_id)
+            self._index_older()
+
+    def _paid(self) -> Iterable[Entry]:
+        return (e for e in self._recent.values() if e.task_id not in self._unpaid)
+
+    def _index_older(self) -> None:
+        excess = len(self._recent) - len(self._unpaid) - RECENT_TASKS
+        if excess < BATCH_TASKS:
+            return
+        entries = list(islice(self._paid(), excess))
+        for entry in entries:
+            self._spare.release(self._directory / entry.task_id)
+        try:
+            self._index.add(
+                [e._replace(executor=self._executor_of(e.task_id)) for e in entries]
+            )
+        except OSError as exc:
+            _logger.warning("failed to index archived tasks: %s", exc)
+            return
+        for entry in entries:
+            self._untrack(entry.task_id)
+
+    def _executor_of(self, task_id: TaskId) -> str | None:
+        with suppress(StoreError):
+            data = _read(self._directory / task_id / RECORD_NAME, MAX_FILE_BYTES)
+            match data and load_json(data, "task record"):
+                case {"result": {"receipt": {"executor": str(executor)}}}:
+                    return executor
+        return None
+
+    @property
+    def _evidence_bytes(self) -> int:
+        return self._index.total_bytes + self._recent_bytes
+
+    def _expire(self) -> bool:
+        self._evict_spare(0, {})
+        available_bytes = self._evidence_bytes + self._unreserved_bytes()
+        limit_bytes = min(self._max_bytes, max(MIN_BYTES, available_bytes))
+        before_ns = self._clock.wall_ns() - self._max_age_ns
+        return self._evict_paid(limit_bytes, before_ns=before_ns)
+
     def _evict_to_fit(
-        self, size: int, spare: Mapping[str, bytes] | None = None
+        self, task_id: TaskId, size: int, spare: Mapping[str, bytes]
     ) -> bool:
-        """Evict tasks to free `size` bytes; return whether there is also room for `spare`."""
-        while self._sizes and (
-            len(self._sizes) >= self._max_tasks
-            or sum(self._sizes.values()) + size > self._max_bytes
-        ):
-            self._evict_one()
-        return self._evict_spare(size, spare or {})
+        """Evict other tasks to free `size` bytes; return whether there is also room for `spare`."""
+        # An excess over a lowered limit is left to `expire`, which does not block a task.
+        limit_bytes = max(self._max_bytes, self._evidence_bytes) - size
+        while self._evidence_bytes > limit_bytes:
+            if self._evict_paid(limit_bytes, keeps=task_id):
+                continue
+            unpaid = (each for each in self._recent if each != task_id)
+            if self._index.total_bytes or (oldest := next(unpaid, None)) is None:
+                break
+            _logger.warning("archive is full; evicting unpaid task %s", oldest)
+            self._evict(oldest)
+        return self._evict_spare(size, spare)
+
+    def _evict_paid(
+        self, limit_bytes: int, *, before_ns: int = 0, keeps: TaskId | None = None
+    ) -> bool:
+        """Evict a batch of paid tasks that exceed a limit; return whether there were any."""
+        excess_bytes = self._evidence_bytes - limit_bytes
+        try:
+            indexed = self._index.oldest(BATCH_TASKS)
+            if indexed and excess_bytes > 0:
+                # Evict ahead, so that not every new task needs a transaction.
+                excess_bytes = max(excess_bytes, BATCH_TASKS * BLOCK_BYTES)
+            recent = (entry for entry in self._paid() if entry.task_id != keeps)
+            evicted = []
+            for entry in indexed or list(islice(recent, BATCH_TASKS)):
+                if excess_bytes <= 0 and entry.modified_ns >= before_ns:
+                    break
+                excess_bytes -= entry.size_bytes
+                evicted.append(entry.task_id)
+                self._evict(entry.task_id)
+            # Last, because the transaction needs disk space.
+            self._index.remove(evicted)
+        except OSError as exc:
+            _logger.warning("failed to evict archived tasks: %s", exc)
+            return False
+        return bool(evicted)
+
+    def _evict(self, task_id: TaskId) -> None:
+        if task_id in self._recent:
+            self._untrack(task_id)
+        shutil.rmtree(self._directory / task_id, ignore_errors=True)
 
     def _evict_spare(self, size: int, spare: Mapping[str, bytes]) -> bool:
         limit_bytes = min(
             self._max_spare_bytes,
-            self._max_bytes - sum(self._sizes.values()) - size,
             self._spare.total_bytes + self._unreserved_bytes() - size,
         )
         return self._spare.evict_to_fit(spare, limit_bytes)
 
     def _unreserved_bytes(self) -> int:
         try:
-            return shutil.disk_usage(self._directory).free - RESERVED_BYTES
+            free_bytes = shutil.disk_usage(self._directory).free
+            status = os.statvfs(self._directory)
         except OSError:
             return 0  # the next write reports the failure
+        if status.f_files:  # small files can use up the inodes before the blocks
+            free_bytes = min(free_bytes, status.f_favail * BLOCK_BYTES)
+        return free_bytes - RESERVED_BYTES
 
-    def _evict_one(self) -> None:
-        paid = (
-            candidate
-            for candidate in self._sizes
-            if not self._has(candidate, DEBT_NAME)
-        )
-        task_id = next(paid, None)
-        if task_id is None:
-            task_id = next(iter(self._sizes))
-            _logger.warning("archive is full; evicting unpaid task %s", task_id)
-        del self._sizes[task_id]
-        self._spare.release(self._directory / task_id)
-        shutil.rmtree(self._directory / task_id, ignore_errors=True)
 
-    def _has(self, task_id: TaskId, name: str) -> bool:
-        return (self._directory / task_id / name).exists()
+def _disk_bytes(size_bytes: int) -> int:
+    return -(-size_bytes // BLOCK_BYTES) * BLOCK_BYTES
 
 
 def _size(path: Path) -> int:
@@ -329,38 +514,21 @@ def _check_new(files: Mapping[str, bytes], task_dir: Path) -> None:
             raise FileExistsError(EEXIST, os.strerror(EEXIST), str(task_dir / name))
 
 
-def _link_others(task_dir: Path, draft: Path) -> int:
-    """Hard-link a task's existing files into `draft`; return their total size."""
-    size = 0
+def _link_others(task_dir: Path, draft: Path) -> None:
+    """Hard-link a task's existing files into `draft`."""
     for file in task_dir.iterdir():
         (draft / file.name).hardlink_to(file)
-        size += _size(file)
-    return size
 
 
-def _remove_drafts(directory: Path) -> None:
-    for backup in directory.glob(f"*{_BACKUP_SUFFIX}"):
+def _remove_drafts(directory: Path) -> set[str]:
+    """Clean up after a crash, and return the names in `directory`."""
+    names = set(os.listdir(directory))  # noqa: PTH208  # a Path for each task is slow
+    for name in [n for n in names if n.endswith((_BACKUP_SUFFIX, DRAFT_SUFFIX))]:
+        path = directory / name
         # Recover from a crash between moving the old directory aside and renaming the
         # new one.
-        if not backup.with_suffix("").exists():
-            backup.rename(backup.with_suffix(""))
-        shutil.rmtree(backup, ignore_errors=True)
-    for draft in directory.glob(f"*{DRAFT_SUFFIX}"):
-        shutil.rmtree(draft, ignore_errors=True)
-
-
-def _scan(directory: Path) -> Iterator[tuple[TaskId, int]]:
-    """Yield the id and size of each archived task, oldest first."""
-    entries = []
-    for task_dir in directory.iterdir():
-        # Ignore unrelated entries.
-        with suppress(ValueError, OSError):
-            task_id = parse_task_id(task_dir.name)
-            size = sum(
-                file.stat().st_size
-                for file in task_dir.iterdir()
-                if file.name not in SPARE_NAMES
-            )
-            entries.append((task_dir.stat().st_mtime_ns, task_id, size))
-    for _, task_id, size in sorted(entries):
-        yield task_id, size
+        if path.suffix == _BACKUP_SUFFIX and path.stem not in names:
+            path.rename(path.with_suffix(""))
+            names.add(path.stem)
+        shutil.rmtree(path, ignore_errors=True)
+    return names

@@ -1,6 +1,7 @@
 """Shared storage helpers: free-space checks, atomic writes and file deduplication."""
 
 import json
+import os
 import shutil
 from collections import Counter, OrderedDict
 from collections.abc import Iterable, Mapping
@@ -98,19 +99,18 @@ class SharedFileStore:
         self._directory = directory
         self.source: Path | None = None
         """The directory of another store, whose files are linked instead of written again."""
+        self.total_bytes = 0
         self._inodes: dict[str, int] = {}
+        self._names: dict[int, str] = {}
+        # The inodes that may have no task: checking all would slow every operation.
+        self._doubtful: set[int] = set()
         self._sizes: dict[int, int] = {}
         self._refcounts: Counter[int] = Counter()
-        self._tasks: OrderedDict[Path, list[tuple[Path, int]]] = OrderedDict()
-
-    @property
-    def total_bytes(self) -> int:
-        return sum(self._sizes.values())
+        self._tasks: OrderedDict[Path, list[tuple[str, int]]] = OrderedDict()
 
     def sha256_of(self, path: Path) -> str | None:
         """Return the hex digest of a linked file, without reading it; None if unknown."""
-        inode = path.stat().st_ino
-        return next((name for name, n in self._inodes.items() if n == inode), None)
+        return self._names.get(path.stat().st_ino)
 
     def restore(self, task_dirs: Iterable[Path]) -> None:
         """Index existing task directories, given oldest first, and delete unreferenced files.
@@ -123,12 +123,19 @@ class SharedFileStore:
         if not self._directory.exists():
             return
         for path in self._directory.iterdir():
-            self._inodes[path.name] = path.stat().st_ino
+            self._register(path.name, path.stat().st_ino)
         self.drop_unused()
 
+    def _register(self, name: str, inode: int) -> None:
+        if name in self._inodes:  # the file may have been replaced
+            self._names.pop(self._inodes[name], None)
+        self._inodes[name], self._names[inode] = inode, name
+        self._doubtful.add(inode)
+
     def drop_unused(self) -> None:
-        for name, inode in tuple(self._inodes.items()):
-            if inode not in self._refcounts:
+        while self._doubtful:
+            inode = self._doubtful.pop()
+            if inode not in self._refcounts and (name := self._names.pop(inode, None)):
                 del self._inodes[name]
                 _unlink(self._directory / name)
 
@@ -164,7 +171,7 @@ class SharedFileStore:
             except FileNotFoundError:
                 self._create(shared, data)
                 status = shared.stat()
-            self._inodes[shared.name] = status.st_ino
+            self._register(shared.name, status.st_ino)
             (task_dir / name).hardlink_to(shared)
 
     def _create(self, shared: Path, data: bytes) -> None:
@@ -189,21 +196,26 @@ class SharedFileStore:
     def adopt(self, task_dir: Path) -> None:
         """Register the files in `task_dir` as the newest entry."""
         for name in SPARE_NAMES:
-            path = task_dir / name
-            with suppress(FileNotFoundError):
-                file_stat = path.stat()
-                self._tasks.setdefault(task_dir, []).append((path, file_stat.st_ino))
-                self._sizes[file_stat.st_ino] = file_stat.st_size
-                self._refcounts[file_stat.st_ino] += 1
+            try:
+                status = os.stat(f"{task_dir}/{name}")  # noqa: PTH116  # a Path costs more than the call
+            except FileNotFoundError:
+                continue
+            self._tasks.setdefault(task_dir, []).append((name, status.st_ino))
+            if status.st_ino not in self._sizes:
+                self._sizes[status.st_ino] = status.st_size
+                self.total_bytes += status.st_size
+            self._refcounts[status.st_ino] += 1
 
     def release(self, task_dir: Path) -> None:
         """Unlink a task's files, and delete those that no other task references."""
-        for path, inode in self._tasks.pop(task_dir, ()):
-            _unlink(path)
+        for name, inode in self._tasks.pop(task_dir, ()):
+            _unlink(task_dir / name)
             self._refcounts[inode] -= 1
             if self._refcounts[inode]:
                 continue
-            del self._refcounts[inode], self._sizes[inode]
+            del self._refcounts[inode]
+            self.total_bytes -= self._sizes.pop(inode)
+            self._doubtful.add(inode)
         self.drop_unused()
 
 

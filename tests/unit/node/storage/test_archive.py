@@ -1,14 +1,22 @@
 """`TaskArchive`: atomic writes, permissions and eviction."""
 
 import os
+import time
 
 import pytest
 
 from zerostate.errors import ConfigError, StoreCorruptError
 from zerostate.ids import new_task_id
-from zerostate.node.storage.archive import DEBT_NAME, MAX_FILE_BYTES, TaskArchive
+from zerostate.node.storage.archive import (
+    BLOCK_BYTES,
+    DEBT_NAME,
+    MAX_FILE_BYTES,
+    TaskArchive,
+)
 
 FILES = {"receipt": b"12", "manifest": b"3456", "output": b""}
+TASK_BYTES = 3 * BLOCK_BYTES
+"""The directory, and the two files that are not empty."""
 
 
 def names(directory):
@@ -25,17 +33,8 @@ async def test_save_writes_private_files(tmp_path):
     assert task_dir.stat().st_mode & 0o777 == 0o700
 
 
-async def test_task_limit_evicts_oldest_task(tmp_path):
-    archive = TaskArchive(tmp_path, max_tasks=2)
-    tasks = [new_task_id() for _ in range(3)]
-    for task_id in tasks:
-        await archive.save(task_id, FILES)
-
-    assert names(tmp_path) == set(tasks[1:])
-
-
 async def test_size_limit_evicts_oldest_tasks(tmp_path):
-    archive = TaskArchive(tmp_path, max_bytes=13)
+    archive = TaskArchive(tmp_path, max_bytes=2 * TASK_BYTES)
     tasks = [new_task_id() for _ in range(3)]
     for task_id in tasks:
         await archive.save(task_id, FILES)
@@ -48,11 +47,11 @@ async def test_eviction_order_survives_restart(tmp_path):
     tasks = [new_task_id() for _ in range(3)]
     for age_s, task_id in enumerate(reversed(tasks)):
         task_dir = await archive.save(task_id, FILES)
-        os.utime(task_dir, (1000 - age_s, 1000 - age_s))
+        for path in task_dir.iterdir():
+            os.utime(path, (time.time() - 10 * age_s,) * 2)
 
-    TaskArchive(tmp_path, max_tasks=3)
+    await TaskArchive(tmp_path, max_bytes=2 * TASK_BYTES).expire()
 
-    # Startup frees one slot for the next task.
     assert names(tmp_path) == set(tasks[1:])
 
 
@@ -60,7 +59,7 @@ async def test_startup_removes_drafts_and_ignores_unrelated_files(tmp_path):
     (tmp_path / f"{new_task_id()}.new").mkdir()
     (tmp_path / "notes").write_text("mine")
 
-    TaskArchive(tmp_path, max_tasks=1)
+    await TaskArchive(tmp_path, max_bytes=1).expire()
 
     assert names(tmp_path) == {"notes"}
 
@@ -104,7 +103,7 @@ async def test_add_works_for_task_without_evidence(tmp_path):
 
 
 async def test_add_counts_towards_size_limit_without_evicting_own_task(tmp_path):
-    archive = TaskArchive(tmp_path, max_bytes=13)
+    archive = TaskArchive(tmp_path, max_bytes=2 * TASK_BYTES)
     first, second = new_task_id(), new_task_id()
     await archive.save(first, FILES)
     await archive.save(second, FILES)
@@ -114,7 +113,7 @@ async def test_add_counts_towards_size_limit_without_evicting_own_task(tmp_path)
 
 
 async def test_unpaid_tasks_are_evicted_last(tmp_path, caplog):
-    archive = TaskArchive(tmp_path, max_tasks=3)
+    archive = TaskArchive(tmp_path, max_bytes=3 * (TASK_BYTES + BLOCK_BYTES))
     owed, paid, owed_too, newer, newest = (new_task_id() for _ in range(5))
     await archive.save(owed, FILES | {DEBT_NAME: b"1"})
     await archive.save(paid, FILES)
@@ -132,7 +131,7 @@ async def test_unpaid_tasks_are_evicted_last(tmp_path, caplog):
 async def test_size_accounting_tracks_replaced_and_removed_files(
     tmp_path,
 ):
-    archive = TaskArchive(tmp_path, max_bytes=18)
+    archive = TaskArchive(tmp_path, max_bytes=2 * TASK_BYTES + BLOCK_BYTES)
     first, second = new_task_id(), new_task_id()
     await archive.save(first, FILES)
     await archive.save(second, FILES)
@@ -145,7 +144,7 @@ async def test_size_accounting_tracks_replaced_and_removed_files(
 
 
 async def test_failed_write_does_not_count_towards_size(tmp_path):
-    archive = TaskArchive(tmp_path, max_bytes=5000)
+    archive = TaskArchive(tmp_path, max_bytes=2 * TASK_BYTES)
     first, second = new_task_id(), new_task_id()
     await archive.save(first, FILES)
     (tmp_path / first / "record").mkdir()

@@ -10,7 +10,7 @@ from zerostate.node.storage.archive import RESERVED_BYTES, TaskArchive
 
 
 async def test_inputs_yield_disk_space_and_evidence_is_retained(tmp_path, monkeypatch):
-    capacity_bytes = RESERVED_BYTES + 2500
+    capacity_bytes = RESERVED_BYTES + 250_000
 
     def disk_usage(_path):
         used_bytes = sum(path.stat().st_size for path in tmp_path.glob("shared/*"))
@@ -22,12 +22,14 @@ async def test_inputs_yield_disk_space_and_evidence_is_retained(tmp_path, monkey
     monkeypatch.setattr(shutil, "disk_usage", disk_usage)
     archive = TaskArchive(tmp_path)
     directories = [
-        await archive.save(new_task_id(), {"receipt": b"r"}, {"input": letter * 1000})
+        await archive.save(
+            new_task_id(), {"receipt": b"r"}, {"input": letter * 100_000}
+        )
         for letter in (b"a", b"b", b"c")
     ]
     assert stored("input") == [False, True, True]
 
-    capacity_bytes -= 1000  # another program has written to the disk
+    capacity_bytes -= 100_000  # another program has written to the disk
     await archive.reclaim_space()
 
     assert stored("input") == [False, False, True]

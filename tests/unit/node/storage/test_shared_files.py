@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from zerostate.ids import new_task_id
-from zerostate.node.storage.archive import SHARED_NAME, TaskArchive
+from zerostate.node.storage.archive import BLOCK_BYTES, SHARED_NAME, TaskArchive
 
 PROOF = {"receipt": b"12", "manifest": b"3456", "output": b""}
 MODULE = b"a module"
@@ -22,6 +22,11 @@ def tasks_with_a_module(directory, tasks):
 
 def shared(directory):
     return [path.read_bytes() for path in (directory / SHARED_NAME).iterdir()]
+
+
+def set_time(task_dir, unix_s):
+    for name in PROOF:
+        os.utime(task_dir / name, (unix_s, unix_s))
 
 
 async def archive_tasks(archive, count, spares=spare):
@@ -61,23 +66,6 @@ async def test_oldest_spare_files_are_evicted_without_evidence(tmp_path):
     assert len(shared(tmp_path)) == 6
 
 
-async def test_spare_files_count_towards_total_and_are_evicted_first(
-    tmp_path,
-):
-    archive = TaskArchive(tmp_path, max_bytes=4 * 6 + len(MODULE) + len(b"input 0"))
-    tasks = await archive_tasks(archive, 4)
-
-    assert tasks_with_a_module(tmp_path, tasks) == tasks[3:]
-    assert {path.name for path in tmp_path.iterdir()} == {SHARED_NAME, *tasks}
-    # New evidence evicts modules first, then older evidence.
-    more = await archive_tasks(archive, 2)
-    assert tasks_with_a_module(tmp_path, [*tasks, *more]) == []
-    assert (tmp_path / tasks[0] / "receipt").exists()
-    await archive_tasks(archive, 1)
-    assert not (tmp_path / tasks[0]).exists()
-    assert (tmp_path / tasks[1] / "receipt").exists()
-
-
 async def test_oversized_spare_files_are_skipped_without_eviction(tmp_path):
     archive = TaskArchive(tmp_path, max_spare_bytes=20)
     (small,) = await archive_tasks(archive, 1)
@@ -89,7 +77,7 @@ async def test_oversized_spare_files_are_skipped_without_eviction(tmp_path):
 
 
 async def test_evicted_task_releases_unshared_files(tmp_path):
-    archive = TaskArchive(tmp_path, max_tasks=2)
+    archive = TaskArchive(tmp_path, max_bytes=2 * 3 * BLOCK_BYTES)
     tasks = await archive_tasks(archive, 4)
 
     assert sorted(shared(tmp_path)) == [MODULE, b"input 2", b"input 3"]
@@ -99,7 +87,7 @@ async def test_evicted_task_releases_unshared_files(tmp_path):
 async def test_startup_accounts_for_existing_files(tmp_path):
     tasks = await archive_tasks(TaskArchive(tmp_path), 3)
     for age_s, task_id in enumerate(tasks):
-        os.utime(tmp_path / task_id, (1000 + age_s, 1000 + age_s))
+        set_time(tmp_path / task_id, 1000 + age_s)
 
     archive = TaskArchive(tmp_path, max_spare_bytes=len(MODULE) + 2 * 7)
 
@@ -114,7 +102,7 @@ async def test_copies_without_hard_links_are_counted_separately(tmp_path):
     copy = tmp_path / "copy"
     shutil.copytree(tmp_path / "tasks", copy)
     for age_s, task_id in enumerate(tasks):
-        os.utime(copy / task_id, (1000 + age_s, 1000 + age_s))
+        set_time(copy / task_id, 1000 + age_s)
 
     TaskArchive(copy, max_spare_bytes=2 * (len(MODULE) + 7))
 
