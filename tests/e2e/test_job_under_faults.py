@@ -68,7 +68,7 @@ def hosts():
         )
         hub.run("node", "init", "--workers", "1")
         hub.start_node()
-        invite = hub.run("node", "invite").stdout
+        invite = hub.run("node", "invite", "--uses", "3").stdout
         for host, workers in ((alice, "0"), (bob, "1"), (mallory, "1")):
             joined = host.json("node", "join", invite, "--workers", workers)
             host.peer_id = joined["peer_id"]

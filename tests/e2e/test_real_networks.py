@@ -36,7 +36,7 @@ def start_group(internet, *init_options, relay_limits=None):
             f"{config.read_text().partition('[p2p]')[0]}[p2p]\n{relay_limits}"
         )
     hub.start_node()
-    invite = hub.run("node", "invite").stdout
+    invite = hub.run("node", "invite", "--uses", "2").stdout
     for host in (alice, bob):
         host.peer_id = host.json("node", "join", invite)["peer_id"]
         host.start_node()

@@ -403,16 +403,8 @@ def _load_group(
     if config.group is None:
         return None
     path = config.data_dir / ROSTER_NAME
-    name, payment = config.service_name, config.payment
-    group = Group(
-        peers,
-        config.group,
-        path,
-        clock,
-        name=name,
-        payment=payment,
-        trace_backend=config.trace_backend,
-    )
+    name, settings = config.service_name, config.group_settings
+    group = Group(peers, config.group, path, clock, name=name, settings=settings)
     names.members = lambda: group.roster.members
     return group
 

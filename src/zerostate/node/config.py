@@ -429,6 +429,18 @@ class NodeConfig(BaseModel):
         )
 
     @property
+    def group_settings(self) -> GroupSettings:
+        """The settings that this peer sends to its members, if it owns a group."""
+        payment = self.payment_config
+        return GroupSettings(
+            payment=self.payment,
+            trace_backend=self.trace_backend,
+            chain=payment.chain
+            and GroupChain.of_owner(payment.chain, payment.chain_id),
+            sampling_rate=self.sampling_rate,
+        )
+
+    @property
     def ops_address(self) -> ListenAddress | None:
         """The parsed `ops_listen` setting."""
         return None if self.ops_listen is None else ListenAddress.parse(self.ops_listen)

@@ -22,7 +22,7 @@ from zerostate.node.duplicates import DuplicateIdentities
 from zerostate.node.group import service
 from zerostate.node.group.invite import Invite
 from zerostate.node.group.joining import join_group, join_request, parse_join_request
-from zerostate.node.group.roster import Roster
+from zerostate.node.group.roster import GroupSettings, Roster
 from zerostate.node.group.service import Group
 from zerostate.node.group.template import endpoint_of
 from zerostate.p2p import P2PConfig, P2PTracer, open_peer_node
@@ -62,7 +62,12 @@ class World:
     def load(self, peers, *, payment=True):
         path = self.directory / peers.peer_id
         return Group(
-            peers, OWNER.peer_id, path, self.clock, name="hub", payment=payment
+            peers,
+            OWNER.peer_id,
+            path,
+            self.clock,
+            name="hub",
+            settings=GroupSettings(payment=payment),
         )
 
     async def join(self, invite, identity, name="peer"):
@@ -109,7 +114,7 @@ def open_world(tmp_path, monkeypatch):
 
 async def test_members_connect_and_trust_each_other(open_world, autojump_clock):
     async with open_world(payment=False) as world:
-        invite = await world.group.invite(60, None)
+        invite = await world.group.invite(60, 9)
         alice, group = await world.member(invite, ALICE, "alice")
         bob, _ = await world.member(invite, BOB, "bob")
 
@@ -139,7 +144,7 @@ async def test_single_use_invite_survives_a_lost_response(
 
 async def test_non_member_cannot_connect_to_owner_or_member(open_world, autojump_clock):
     async with open_world() as world:
-        alice, _ = await world.member(await world.group.invite(60, None), ALICE, "a")
+        alice, _ = await world.member(await world.group.invite(60, 9), ALICE, "a")
         stranger = await world.peer(BOB, group=None)
 
         for peers in (world.hub, alice):
@@ -154,7 +159,7 @@ async def test_invite_key_can_only_join_and_is_disconnected(
     async with open_world() as world:
         handled = []
         world.hub.handle(message_type, handled.append)
-        invite = await world.group.invite(60, None)
+        invite = await world.group.invite(60, 9)
         invitee = await world.peer(invite.key)
         await invitee.connect(world.hub.addresses[0])
 
@@ -189,7 +194,7 @@ async def test_removed_member_is_disconnected_everywhere_and_cannot_rejoin(
     open_world, autojump_clock
 ):
     async with open_world() as world:
-        invite = await world.group.invite(60, None)
+        invite = await world.group.invite(60, 9)
         alice, _ = await world.member(invite, ALICE, "alice")
         bob, _ = await world.member(invite, BOB, "bob")
         await bob.connect(alice.addresses[0])
@@ -208,7 +213,7 @@ async def test_only_owner_invites_and_revokes(open_world, autojump_clock):
         _, group = await world.member(await world.group.invite(60, 1), ALICE, "hub")
 
         with pytest.raises(InvalidQueryError, match="only the group's owner"):
-            await group.invite(60, None)
+            await group.invite(60, 9)
         with pytest.raises(InvalidQueryError, match="only the group's owner"):
             await group.revoke(ALICE.peer_id)
         with pytest.raises(InvalidQueryError, match="several members are named"):
@@ -221,7 +226,7 @@ async def test_roster_survives_restart_without_invite_secret(
     open_world, autojump_clock, tmp_path
 ):
     async with open_world() as world:
-        invite = await world.group.invite(60, None)
+        invite = await world.group.invite(60, 9)
         await world.join(invite, ALICE)
 
         assert world.load(world.hub).roster == world.group.roster
@@ -279,7 +284,7 @@ async def test_member_warns_while_the_owner_sees_a_duplicate(
     open_world, autojump_clock, monkeypatch
 ):
     async with open_world() as world:
-        invite = await world.group.invite(60, None)
+        invite = await world.group.invite(60, 9)
         alice = DuplicateIdentities(*await world.member(invite, ALICE, "alice"))
         await world.member(invite, BOB, "bob")
         path, copied = world.hub.path, {BOB.peer_id}

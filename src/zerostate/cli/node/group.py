@@ -3,6 +3,7 @@
 import sys
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Final, NamedTuple
 
@@ -74,21 +75,54 @@ def init(
     payment: Annotated[
         bool, option("--payment/--no-payment", "Whether members pay for tasks.")
     ] = True,
+    chain: Annotated[
+        str | None,
+        option(
+            "--chain URL",
+            "JSON-RPC endpoint of the chain on which members pay. Default: none, so"
+            " payments are signed but unfunded.",
+        ),
+    ] = None,
+    contract: Annotated[
+        str | None, option("--contract ADDRESS", "The channel contract on that chain.")
+    ] = None,
+    chain_id: Annotated[
+        int | None,
+        option(
+            "--chain-id N",
+            "The chain's id. Default for a loopback URL: 31337, the development chain.",
+            min=1,
+        ),
+    ] = None,
+    sampling_rate: Annotated[
+        float | None,
+        option(
+            "--sampling-rate RATIO",
+            "Fraction of traces that this node and new members record. Default: all.",
+            min=0,
+            max=1,
+        ),
+    ] = None,
     otlp_endpoint: OtlpEndpoint = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
     """Create a private group, with this node as its owner and relay.
 
-    Writes an identity and a commented configuration. All members must be able to reach
-    this host's port.
+    Writes the keys and a commented configuration, and prints the account to fund. All
+    members must be able to reach this host's port.
     """
     from zerostate.cli.node import setup
+    from zerostate.node.group.chain import owner_settings
 
     with json_errors(as_json=as_json):
+        if chain is not None and not payment:
+            raise ConfigError("--chain: cannot be combined with --no-payment")
+        settings = owner_settings(chain, contract, chain_id)
         options = setup.peer_options(
             node, name, port, announce or (), workers, otlp_endpoint, mdns=mdns
         )
+        options = replace(options, chain=settings, sampling_rate=sampling_rate)
         result = setup.create_group(options, payment=payment)
     return _print_setup(
         result, node, "then 'zerostate node invite{}' to add members", as_json=as_json
@@ -119,11 +153,22 @@ def join(
     announce: Announce = None,
     mdns: Mdns = False,
     workers: Workers = None,
+    chain: Annotated[
+        str | None,
+        option(
+            "--chain URL",
+            "This node's JSON-RPC endpoint for the group's chain. Default: the owner's,"
+            " unless it may contain an API key or works only on the owner's host.",
+        ),
+    ] = None,
     otlp_endpoint: OtlpEndpoint = None,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Join a private group, and write this node's configuration."""
+    """Join a private group, and write this node's configuration.
+
+    The node adopts the group's chain and sampling rate. The account to fund is printed.
+    """
     from zerostate.cli.node import setup
 
     if port is None and (announce or mdns):
@@ -132,7 +177,8 @@ def join(
         options = setup.peer_options(
             node, name, port, announce or (), workers, otlp_endpoint, mdns=mdns
         )
-        result = setup.join_group(options, sys.stdin if invite == "-" else invite)
+        source = sys.stdin if invite == "-" else invite
+        result = setup.join_group(options, source, chain)
     return _print_setup(
         result, node, "then 'zerostate task submit{} MODULE'", as_json=as_json
     )
@@ -169,7 +215,7 @@ def create_invite(
     expires: Annotated[str, option("DURATION", "Validity, such as 30m or 7d.")] = "24h",
     uses: Annotated[
         int | None,
-        option("N", "Number of peers that may join. Default: no limit.", min=1),
+        option("N", "Number of peers that may join. Default: 1.", min=1),
     ] = None,
     node: NodeOption = None,
     as_json: Json = False,
@@ -177,7 +223,7 @@ def create_invite(
 ) -> int:
     """Print an invite to the running node's group.
 
-    The invite is a secret: any holder can become a member until it expires.
+    The invite is a secret: any holder can become a member until it expires or is used up.
     """
     with json_errors(as_json=as_json):
         ttl_s = duration_ns_of("--expires", expires) / NS_PER_S
@@ -221,6 +267,8 @@ class _NewInvite(NamedTuple):
     invite: str
     addresses: tuple[str, ...]
     expires_unix_s: int
+    uses_left: int | None
+    chain_url_problem: str | None = None
 
 
 class _Member(NamedTuple):
@@ -242,7 +290,7 @@ class _Revoked(NamedTuple):
 
 
 def _print_setup(
-    result: dict[str, str], node: Path | None, next_step: str, *, as_json: bool
+    result: Response, node: Path | None, next_step: str, *, as_json: bool
 ) -> int:
     import shlex
 
@@ -255,10 +303,20 @@ def _print_setup(
                 f"Peer id        {result['peer_id']}",
                 f"Group owner    {result['group']}",
                 f"Configuration  {result['config']}",
+                *_account_lines(result),
                 f"Run 'zerostate node run{node_flag}', {next_step.format(node_flag)}.",
             ]
         )
     return EXIT_OK
+
+
+def _account_lines(result: Response) -> Iterator[str]:
+    if "chain_id" in result:
+        yield f"Chain          {result['chain_id']}, contract {result['contract']}"
+        yield f"Account        {result['account']}"
+        yield "Fund the account: it pays for this node's tasks, and the gas to collect earnings."
+    elif "account" in result:
+        yield f"Account        {result['account']} (no chain, so payments are unfunded)"
 
 
 def _remaining(expires_unix_s: int) -> str:
@@ -267,13 +325,17 @@ def _remaining(expires_unix_s: int) -> str:
 
 def _invite_lines(response: Response) -> list[str]:
     invite = parse_response(_NewInvite, response, "an invite")
-    print_notes(
-        [
-            "Run 'zerostate node join INVITE' on each new member.",
-            f"Keep the invite secret; it expires {_remaining(invite.expires_unix_s)}.",
-            one_line(f"Members must be able to reach {' or '.join(invite.addresses)}"),
-        ]
-    )
+    members = "the new member; --uses N admits more than one"
+    if invite.uses_left != 1:
+        members = f"each new member, up to {invite.uses_left or 'any number'}"
+    notes = [
+        f"Run 'zerostate node join INVITE' on {members}.",
+        f"Keep the invite secret; it expires {_remaining(invite.expires_unix_s)}.",
+        f"Members must be able to reach {' or '.join(invite.addresses)}",
+    ]
+    if problem := invite.chain_url_problem:
+        notes.append(f"Members need their own --chain URL: {problem}.")
+    print_notes([one_line(note) for note in notes])
     return [one_line(invite.invite)]
 
 

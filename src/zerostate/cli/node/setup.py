@@ -4,6 +4,7 @@ import os
 import socket
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import TextIO
 
@@ -19,6 +20,7 @@ from zerostate.execution.config import MAX_WORKERS
 from zerostate.jobs.node_lookup import CONFIG_NAME, config_file, default_node
 from zerostate.node.config import NodeConfig
 from zerostate.node.group import joining
+from zerostate.node.group.chain import chain_url
 from zerostate.node.group.invite import MAX_INVITE_CHARS, Invite
 from zerostate.node.group.roster import MAX_NAME_CHARS, ROSTER_NAME, is_valid_name
 from zerostate.node.group.template import (
@@ -31,6 +33,9 @@ from zerostate.node.storage.data_dir import IDENTITY_NAME, lock_data_dir
 from zerostate.node.storage.identity import load_or_create
 from zerostate.p2p.address import parse_peer_address
 from zerostate.p2p.logs import quiet_libp2p_logs
+from zerostate.payment.config import KEY_FILE, KEYSTORE_FILE
+from zerostate.payment.keys.key_file import key_of, read_key_info
+from zerostate.payment.keys.keystore import Passphrase
 from zerostate.telemetry.spans import first_failure
 
 
@@ -78,8 +83,8 @@ def _ui_url(otlp_endpoint: str | None) -> str | None:
     return None if is_elsewhere else DEFAULT_UI_URL
 
 
-def create_group(options: PeerOptions, *, payment: bool) -> dict[str, str]:
-    """Write the identity and configuration of a new group's owner.
+def create_group(options: PeerOptions, *, payment: bool) -> dict[str, object]:
+    """Write the keys and configuration of a new group's owner.
 
     Raises:
         ConfigError: The options are invalid, or the node is already configured.
@@ -88,13 +93,18 @@ def create_group(options: PeerOptions, *, payment: bool) -> dict[str, str]:
     with _new_node(options) as (identity, path):
         text = owner_config(options, identity.peer_id, payment=payment)
         _validate(text, path)
+        account = _account(options) if payment else {}
         create_private(path, text.encode())
-    return {"peer_id": identity.peer_id, "group": identity.peer_id, "config": str(path)}
+    peer_id = identity.peer_id
+    return {"peer_id": peer_id, "group": peer_id, "config": str(path), **account}
 
 
-def join_group(options: PeerOptions, source: str | TextIO) -> dict[str, str]:
+def join_group(
+    options: PeerOptions, source: str | TextIO, url: str | None = None
+) -> dict[str, object]:
     """Register with a group's owner, then write the member's configuration and roster.
 
+    The member adopts the owner's chain and sampling rate; `url` replaces the chain's URL.
     After a failure the command can be repeated, with the same identity.
 
     Raises:
@@ -106,6 +116,7 @@ def join_group(options: PeerOptions, source: str | TextIO) -> dict[str, str]:
         # A paste into a terminal ends with Enter, not with the end of the input.
         source = (source.readline if source.isatty() else source.read)(MAX_INVITE_CHARS)
     invite = Invite.decode(source)
+    url = None if url is None else chain_url(url)
     with _new_node(options) as (identity, path):
         # Validate first, so that a mistake does not use up the invite.
         address = f"{invite.endpoints[0]}/p2p/{invite.owner}"
@@ -120,10 +131,33 @@ def join_group(options: PeerOptions, source: str | TextIO) -> dict[str, str]:
             if isinstance(failure, ZeroStateError | KeyboardInterrupt):
                 raise failure from None
             raise
+        options = replace(options, sampling_rate=roster.sampling_rate)
+        if roster.payment and roster.chain is not None:
+            owner_host = parse_peer_address(address).ip
+            options = replace(options, chain=roster.chain.settings(url, owner_host))
+        elif url is not None:
+            raise ConfigError(
+                "--chain: the group's owner names no chain to pay on"
+            ).with_hint("run the same command without --chain")
         replace_atomically(options.data_dir / ROSTER_NAME, roster.to_wire())
         text = member_config(options, invite.owner, address, roster.trace_backend)
+        _validate(text, path)
+        account = _account(options) if roster.payment else {}
         create_private(path, text.encode())
-    return {"peer_id": identity.peer_id, "group": invite.owner, "config": str(path)}
+    peer_id = identity.peer_id
+    return {"peer_id": peer_id, "group": invite.owner, "config": str(path), **account}
+
+
+def _account(options: PeerOptions) -> dict[str, object]:
+    """Create the payment key unless it exists; return its address, and the chain's facts."""
+    directory = options.data_dir
+    if not any(os.path.lexists(directory / name) for name in (KEY_FILE, KEYSTORE_FILE)):
+        key_of(directory, Passphrase.find(None))
+    chain = options.chain or {}
+    return {
+        "account": read_key_info(directory).address,
+        **{name: chain[name] for name in ("chain_id", "contract") if name in chain},
+    }
 
 
 def follow_owner(node: Path | None, host: str) -> dict[str, str]:

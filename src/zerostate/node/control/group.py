@@ -27,20 +27,23 @@ class GroupCommands:
         }
 
     async def invite(self, params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Create an invite that is valid for ``ttl_s`` and, optionally, ``uses`` peers."""
+        """Create an invite that is valid for ``ttl_s``, and for ``uses`` peers or one.
+
+        ``chain_url_problem`` is why members on other hosts need their own chain URL.
+        """
         ttl_s = number(params, "ttl_s", maximum=MAX_INVITE_TTL_S)
-        uses = (
-            None
-            if params.get("uses") is None
-            else integer(params, "uses", 1, MAX_MEMBERS)
-        )
+        is_default = params.get("uses") is None
+        uses = 1 if is_default else integer(params, "uses", 1, MAX_MEMBERS)
         invite = await self._group.invite(ttl_s, uses)
+        roster = self._group.roster
+        chain = roster.chain if roster.payment else None
         return {
             "invite": invite.encode(),
             "id": invite.key.peer_id,
             "addresses": list(invite.endpoints),
             "expires_unix_s": invite.expires_unix_s,
             "uses_left": uses,
+            "chain_url_problem": chain and chain.url_problem,
         }
 
     async def members(

@@ -9,6 +9,7 @@ from zerostate._base.files import read_public
 from zerostate.errors import StoreCorruptError, WireError
 from zerostate.evidence.identity import parse_peer_id
 from zerostate.ids import PeerId
+from zerostate.node.group.chain import GroupChain
 
 ROSTER_NAME: Final = "group.json"
 
@@ -39,20 +40,28 @@ class OpenInvite(BaseModel):
     expires_unix_s: int
 
     uses_left: int | None = None
-    """None for no limit."""
+    """None for no limit, in an invite of an earlier version."""
 
 
-class Roster(BaseModel):
-    """A group's members and settings. Unknown fields are ignored, for later versions."""
+class GroupSettings(BaseModel):
+    """The owner's settings that apply to members.
+
+    Members follow `payment`, and copy the others into their configuration when they join.
+    """
 
     model_config = ConfigDict(frozen=True)
 
+    payment: bool = True
+    trace_backend: BackendName | None = None
+    chain: GroupChain | None = None
+    sampling_rate: Annotated[float, Field(ge=0, le=1)] | None = None
+
+
+class Roster(GroupSettings):
+    """A group's members and settings. Unknown fields are ignored, for later versions."""
+
     version: Literal[1] = 1
     owner: _PeerId
-    payment: bool = True
-
-    trace_backend: BackendName | None = None
-    """The owner's setting, for the configuration of new members."""
 
     members: Annotated[dict[_PeerId, str], Field(max_length=MAX_MEMBERS)] = {}
     """Self-declared names, by peer id."""

@@ -32,6 +32,7 @@ from zerostate.node.group.roster import (
     MAX_INVITES,
     MAX_MEMBERS,
     MAX_ROSTER_BYTES,
+    GroupSettings,
     OpenInvite,
     Roster,
 )
@@ -67,8 +68,7 @@ class Group:
         clock: Clock,
         *,
         name: str,
-        payment: bool,
-        trace_backend: str | None = None,
+        settings: GroupSettings,
     ) -> None:
         """Load the roster synchronously; the keyword arguments apply only on the owner.
 
@@ -85,9 +85,7 @@ class Group:
         self.roster = Roster.load(path, owner)
         if self.is_owner:
             members = {**self.roster.members, owner: name}
-            self.roster = self._with(
-                members=members, payment=payment, trace_backend=trace_backend
-            )
+            self.roster = self._with(members=members, **dict(settings))
             peers.access.is_invitee = lambda peer_id: peer_id in self.invites
             peers.serve_group(self._serve)
         peers.access.set_members(self.roster.members)
@@ -112,8 +110,8 @@ class Group:
             if members != self.roster.duplicated:
                 self._apply(self._with(duplicated=members))
 
-    async def invite(self, ttl_s: float, uses: int | None) -> Invite:
-        """Create and persist an invite for `uses` peers, or for any number if None.
+    async def invite(self, ttl_s: float, uses: int) -> Invite:
+        """Create and persist an invite for `uses` peers.
 
         Raises:
             InvalidQueryError: This peer is not the owner, has no direct address, or has

@@ -2,8 +2,8 @@
 
 import ipaddress
 import json
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -38,6 +38,11 @@ class PeerOptions:
 
     otlp_endpoint: str | None
     ui_url: str | None
+
+    sampling_rate: float | None = None
+
+    chain: Mapping[str, object] | None = field(default=None, repr=False)
+    """The ``chain`` setting, whose URL may contain a secret."""
 
 
 def endpoint_of(text: str, default_port: int, *, option: str = "--announce") -> str:
@@ -77,6 +82,7 @@ def owner_config(options: PeerOptions, owner: PeerId, *, payment: bool) -> str:
         f"max_connections = {2 * MAX_MEMBERS}",
         "",
         _RELAY_LIMITS,
+        *_chain(options.chain),
     )
     return "\n".join(lines) + "\n"
 
@@ -90,6 +96,7 @@ def member_config(
         *_setting("Peers to stay connected to.", "bootstrap", [address]),
         *_setting("Relays through which members reach this peer.", "relays", [address]),
         f"max_connections = {2 * MAX_MEMBERS}",
+        *_chain(options.chain),
     )
     return "\n".join(lines) + "\n"
 
@@ -149,7 +156,13 @@ def _common(options: PeerOptions, trace_backend: str | None = None) -> Iterator[
     else:
         yield f"trace_backend = {_toml(trace_backend)}"
     yield ""
-    yield "# That stack's web UI, for the links that tasks and jobs print."
+    yield "# Fraction of this peer's traces to record. Jobs are always recorded above 0."
+    if options.sampling_rate is None:
+        yield "# sampling_rate = 0.1"
+    else:
+        yield f"sampling_rate = {_toml(options.sampling_rate)}"
+    yield ""
+    yield "# The stack's web UI, for the links that tasks and jobs print."
     if options.ui_url is None:
         yield '# jaeger_ui = "http://127.0.0.1:16686"'
     else:
@@ -160,11 +173,19 @@ def _common(options: PeerOptions, trace_backend: str | None = None) -> Iterator[
     yield ""
 
 
+def _chain(settings: Mapping[str, object] | None) -> Iterator[str]:
+    if settings is not None:
+        yield ""
+        yield "# The chain on which channels are funded. Add other settings above this table."
+        yield "[chain]"
+        yield from (f"{name} = {_toml(value)}" for name, value in settings.items())
+
+
 def _setting(comment: str, name: str, value: object) -> tuple[str, ...]:
     return f"# {comment}", f"{name} = {_toml(value)}", ""
 
 
 def _toml(value: object) -> str:
-    # JSON strings, booleans, integers and arrays are valid TOML, except for surrogate
+    # JSON strings, booleans, numbers and arrays are valid TOML, except for surrogate
     # pair escapes.
     return json.dumps(value, ensure_ascii=False)
