@@ -431,12 +431,13 @@ class NodeConfig(BaseModel):
     @property
     def group_settings(self) -> GroupSettings:
         """The settings that this peer sends to its members, if it owns a group."""
-        payment = self.payment_config
+        payment, chain = self.payment_config, None
+        if payment.chain is not None:
+            chain = GroupChain.of_owner(payment.chain, payment.chain_id)
         return GroupSettings(
             payment=self.payment,
             trace_backend=self.trace_backend,
-            chain=payment.chain
-            and GroupChain.of_owner(payment.chain, payment.chain_id),
+            chain=chain,
             sampling_rate=self.sampling_rate,
         )
 

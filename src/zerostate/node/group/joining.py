@@ -122,8 +122,9 @@ async def _register(
     problem = "the invite has expired" if has_expired else "cannot join the group"
     raise PeerUnreachableError(f"{problem}: {'; '.join(failures.values())}").with_hint(
         "if the owner closed the connection, the invite has expired, is used up or was"
-        " revoked: run 'zerostate node invite' again. Otherwise check that the owner is"
-        " running and that its port is open; behind NAT it needs the announce setting"
+        " revoked: run 'zerostate node invite' again, which admits one peer unless it has"
+        " --uses. Otherwise check that the owner is running and that its port is open;"
+        " behind NAT it needs the announce setting"
     )
 
 

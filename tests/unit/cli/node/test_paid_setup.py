@@ -14,8 +14,8 @@ from zerostate.payment.keys.key_file import read_key_info
 
 CONTRACT = "0x" + "aB" * 20
 SECRET = "0123456789abcdef0123456789abcdef"
-REMOTE = "192.0.2.1"
-"""A documentation address, which no host has. Nothing is sent to it."""
+REMOTE = "203.0.113.77"
+"""A documentation address, which this host does not have. Nothing is sent to it."""
 
 
 @pytest.fixture(autouse=True)
