@@ -10,15 +10,18 @@ import os
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import (
     Callable,
     Coroutine,
+    Generator,
     Iterable,
     Iterator,
     Mapping,
     Sequence,
     Sized,
 )
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
@@ -28,7 +31,7 @@ from typing import Final, Literal, Self, TypedDict, TypeVar, Unpack, final, over
 from typing_extensions import override
 
 from zerostate._base.platform.peers import require_linux
-from zerostate.errors import TaskFailedError, ZeroStateError
+from zerostate.errors import SpotCheckError, TaskFailedError, ZeroStateError
 from zerostate.execution.bundle import unpack
 from zerostate.jobs.calls import Calls
 from zerostate.jobs.directories import expand_directories
@@ -277,6 +280,9 @@ class Client:
         With `return_exceptions`, the iterator yields an input's error in place of its
         result, and continues. It still raises an error that affects the whole job.
 
+        After the last result, it raises `SpotCheckError` if an executor has been caught
+        whose unchecked results it has already yielded; see `suspects`.
+
         A large generator is read as the results are consumed. With
         `output_dir`, the outputs are saved there, and the job resumes as ``task map`` does.
         """
@@ -308,8 +314,27 @@ class Client:
             job.close()
             raise
         stream.fill()
-        results = stream.results()
+        results = self._unless_suspect(stream.results())
         return results if output_dir is None else _until_closed(results, job)
+
+    def _unless_suspect(
+        self, results: Generator[TaskResult | ZeroStateError, None, None]
+    ) -> Iterator[TaskResult | ZeroStateError]:
+        """Yield `results`, and then raise if some of them have turned out to be suspect."""
+        unchecked = Counter[str]()
+        with closing(results):
+            for result in results:
+                if isinstance(result, TaskResult) and result.spot_check != "confirmed":
+                    unchecked[result.executor] += 1
+                yield result
+        if caught := sorted(unchecked.keys() & self.suspects):
+            count = sum(unchecked[executor] for executor in caught)
+            raise SpotCheckError(
+                f"{', '.join(caught)} failed a spot check, and had returned {count} of"
+                " these results unchecked"
+            ).with_hint(
+                "submit those inputs again; with output_dir, the same call repeats only them"
+            )
 
     def cancel(self, *futures: TaskFuture) -> bool:
         """Cancel `futures`, or all unfinished tasks; return whether all were cancelled."""

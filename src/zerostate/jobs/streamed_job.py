@@ -6,12 +6,18 @@ import os
 import threading
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from itertools import chain, islice
 from pathlib import Path
 from typing import Final, TypeAlias, final
 
-from zerostate.errors import InputFileError, PriceError, TaskFailedError, ZeroStateError
+from zerostate.errors import (
+    InputFileError,
+    OutputError,
+    PriceError,
+    TaskFailedError,
+    ZeroStateError,
+)
 from zerostate.jobs.control import ControlClient
 from zerostate.jobs.job_directory import (
     SavedOutput,
@@ -136,6 +142,7 @@ class StreamedJob:
     async def settle_earlier_runs(self) -> None:
         """Stop the tasks of a killed run, because this run may never reach their inputs."""
         if self._resumable:
+            await self._resumable.update_suspects()
             await self._resumable.settle_earlier_runs({})
 
     def start(self, task_input: Input) -> asyncio.Task[Outcome]:
@@ -201,6 +208,9 @@ class StreamedJob:
         if self._resumable:
             directory = self._resumable.directory
             cost = sum(directory.prices.values())
+            # The journal also marks them, so a failure only postpones this to the next run.
+            with suppress(OutputError):
+                directory.discard_suspect_outputs()
             suspects = list(directory.suspect_outputs().values())
         else:
             cost, mismatches = self._cost, self._runner.mismatches

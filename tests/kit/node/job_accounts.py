@@ -51,17 +51,18 @@ def payments_of(data_dir):
 
 
 def assert_accounts_agree(stack, summary, labels, requester_dir, executor_dirs):
-    """Assert that each of `labels` was paid once, and that all sources say so."""
+    """Assert that each of `labels` was paid once, or twice if redone, and that all sources say so."""
     paid = payments_of(requester_dir)
     earned = [item for path in executor_dirs for item in payments_of(path).items()]
     assert sorted(earned) == sorted(paid.items())
-    assert (len(paid), sum(paid.values())) == (len(labels), summary["cost"])
+    runs = sorted([*labels, *summary["redone"]])
+    assert (len(paid), sum(paid.values())) == (len(runs), summary["cost"])
 
     trace_id = summary["trace_id"]
     job = stack.get(f"/api/zs/jobs/{trace_id}").json()
     completed = [task for task in job["tasks"] if task["state"] == "completed"]
     assert {task["taskId"]: int(task["price"]) for task in completed} == paid
-    assert sorted(task["label"] for task in completed) == sorted(labels)
+    assert sorted(task["label"] for task in completed) == runs
     assert job["cost"] == job["tasksCost"] == str(summary["cost"])
     assert job["completed"] == len(labels)
 

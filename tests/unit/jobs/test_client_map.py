@@ -14,7 +14,13 @@ from kit.node.task_world import TASKS
 from zerostate import client as client_module
 from zerostate.cli.task import map_run
 from zerostate.client import Client
-from zerostate.errors import ConfigError, PriceError, ProcessError, TaskFailedError
+from zerostate.errors import (
+    ConfigError,
+    PriceError,
+    ProcessError,
+    SpotCheckError,
+    TaskFailedError,
+)
 from zerostate.jobs import read_ahead
 from zerostate.jobs.control import ControlError
 from zerostate.jobs.options import TaskOptions
@@ -379,3 +385,23 @@ def test_call_reports_its_final_outcome_to_the_node(node, monkeypatch):
         client.submit(MODULE, b"good").result()
 
     assert node.call_errors == ["trap", ""]
+
+
+def test_results_of_an_executor_that_is_caught_later_raise_and_are_repeated(node):
+    submit = node._submit
+
+    def catch_bob_at_the_last_input(params, on_progress):
+        report = submit(params, on_progress)
+        if len(node.reports) >= 3:
+            report["task"]["executor"] = "carol"
+            mismatch = {"executor": "bob", "reason": "output_sha256"}
+            report["spot_check"] = {"verdict": "confirmed", "mismatches": [mismatch]}
+        return report
+
+    node._submit = catch_bob_at_the_last_input
+    with pytest.raises(SpotCheckError, match=r"bob failed .* 2 of these results"):
+        _run([b"a", b"b", b"c"])
+    assert [path.name for path in Path("out").glob("[!.]*")] == ["2"]
+
+    assert [each.executor for each in _run([b"a", b"b", b"c"])] == ["carol"] * 3
+    assert len(node.reports) == 5

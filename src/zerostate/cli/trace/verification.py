@@ -85,7 +85,9 @@ class VerifiedTrace:
         if result.task_reruns:
             counts = ", ".join(f"{n} {name}" for name, n in result.task_reruns)
             yield f"Spot checks of all tasks: {counts}.", False
-        if result.receipt and (result.rerun != "none" or not result.task_reruns):
+        # The counts say as much about a job's sample, unless a result has failed.
+        is_counted = result.task_reruns and result.rerun in {"none", "confirmed"}
+        if result.receipt and not is_counted:
             yield RERUN_TEXT[result.rerun], result.rerun == "contradicted"
         yield result.text, result.verdict != "verified"
         for reason in result.reasons:
