@@ -24,6 +24,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import pairwise
@@ -125,8 +126,7 @@ def measure(
         f"uploads: {sent_bytes / 1e6:.1f} MB = {EXECUTORS} x {module_bytes / 1e6:.1f} MB"
         f" + {ratio:.3f} x {input_bytes / 1e6:.1f} MB; target: {TARGET_UPLOAD_RATIO}"
     )
-    if len(receipts) == parts:  # the archive retains fewer than 1,000 tasks
-        show_overhead(parts, used_s, work_s, command_s)
+    show_overhead(parts, used_s, work_s, command_s)
     show_growth(parts, samples)
 
 
@@ -258,6 +258,7 @@ class Peer:
         self,
         data_dir: Path,
         environment: dict[str, str] | None = None,
+        program: Sequence[str | Path] = (ZEROSTATE,),
         **settings: object,
     ) -> None:
         data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -269,7 +270,7 @@ class Peer:
         )
         with (data_dir / "log").open("w") as log:
             self._process = subprocess.Popen(
-                [ZEROSTATE, "node", "run", "--config", config, "--json"],
+                [*program, "node", "run", "--config", config, "--json"],
                 stdout=subprocess.PIPE,
                 stderr=log,
                 env=environment,

@@ -175,6 +175,7 @@ def main() -> None:
     parser.add_argument("rows", nargs="*", help=f"any of {', '.join(ROWS)}")
     parser.add_argument("--jaeger", default=shutil.which("jaeger"), metavar="BINARY")
     parser.add_argument("--plain", action="store_true", help="also run uncompiled")
+    parser.add_argument("--against", type=Path, metavar="CHECKOUT", help="also run it")
     parser.add_argument("--runs", type=int, default=3, help="runs per median")
     parser.add_argument("--memtables", type=int, default=1, help="memtables per run")
     add_recording_option(parser)
@@ -185,6 +186,8 @@ def main() -> None:
     launchers = {"stack": stack}
     if options.jaeger:
         launchers["Jaeger"] = partial(running_jaeger, options.jaeger)
+    if options.against:
+        launchers["other"] = partial(stack, options.against)
     if options.plain:
         launchers["plain"] = partial(stack, ZEROSTATE_COMPILED="0")
     recording = chosen_recording(options)

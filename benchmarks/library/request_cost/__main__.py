@@ -2,7 +2,8 @@
 
     python -m benchmarks.library.request_cost [--framework F] [--request R] [--tracer T]
 
-Each option selects a part, and can be repeated. The other tracers are installed into
+Each option selects a part, and can be repeated. ``--against CHECKOUT`` adds the ``zerostate run``
+of another checkout. The other tracers are installed into
 ``.venv-bench``. It needs Linux, ``redis-server``, iproute2 and the right to create
 a network namespace, in which the tracers can reach only loopback.
 
@@ -100,6 +101,8 @@ def report_request(servers, rounds):
     if own_us := added_us.get("zerostate"):
         if others:
             print(f"  zerostate / cheapest other tracer: {own_us / min(others):.2f}")
+        if other_us := added_us.get("other"):
+            print(f"  zerostate / other checkout: {own_us / other_us:.2f}")
         if sampled_us := added_us.get("zerostate-0.1"):
             print(f"  zerostate-0.1 / zerostate: {sampled_us / own_us:.2f}")
 
@@ -149,6 +152,7 @@ def main():
     parser.add_argument("--request", action="append", choices=REQUESTS)
     parser.add_argument("--tracer", action="append", choices=TRACERS)
     parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--against", type=Path, metavar="CHECKOUT")
     options = parser.parse_args()
     target = f"{ENVIRONMENT.name}/.installed"
     subprocess.run(["make", "--silent", target], cwd=ENVIRONMENT.parent, check=True)
@@ -156,6 +160,10 @@ def main():
     os.sched_setaffinity(0, os.sched_getaffinity(0) - {SERVER_CORE} or {SERVER_CORE})
     sys.stdout.reconfigure(line_buffering=True)
     tracers = dict.fromkeys(["untraced", *(options.tracer or TRACERS)])
+    if options.against:
+        launcher = [str(options.against.absolute() / ".venv/bin/zerostate"), "run"]
+        TRACERS["other"] = TRACERS["zerostate"]._replace(launcher=launcher)
+        tracers["other"] = None
     with (
         tempfile.TemporaryDirectory() as directory,
         backends(Path(directory)) as variables,
