@@ -1,6 +1,7 @@
 """A requester and executors in separate processes, for tests of jobs."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
@@ -19,9 +20,13 @@ WORKERS = {"bob": 1, "carol": 2}
 
 
 class JobNetwork:
-    """The requester "alice", who dials the executors "bob" and "carol"."""
+    """The requester "alice", who dials the executors "bob" and "carol".
 
-    def __init__(self, directory, stack):
+    `settings` apply to every peer.
+    """
+
+    def __init__(self, directory, stack, settings):
+        self._settings = settings
         self.directory = directory
         self.node = directory / "alice"
         self.processes = {}
@@ -38,7 +43,8 @@ class JobNetwork:
             "data_dir": name,
             "otlp_endpoint": f"http://127.0.0.1:{self._receiver.port}",
         }
-        (self.directory / f"{name}.json").write_text(json.dumps(config | settings))
+        config |= self._settings | settings
+        (self.directory / f"{name}.json").write_text(json.dumps(config))
         process = running(*RUN, f"{name}.json", "--json", cwd=self.directory)
         self.processes[name] = self._stack.enter_context(process)
 
@@ -62,7 +68,9 @@ class JobNetwork:
 
     def call(self, name, method, **params):
         call = call_node(self.directory / name, method, params, timeout_s=30)
-        return run_async(call, as_json=False)
+        # In a browser test, this thread already has an event loop.
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(run_async, call, as_json=False).result()
 
     def channels(self, name="alice"):
         return self.call(name, "channel_list")["channels"]
@@ -102,9 +110,9 @@ class JobNetwork:
 
 
 @contextmanager
-def open_job_network(directory):
+def open_job_network(directory, **settings):
     with ExitStack() as stack:
-        yield JobNetwork(directory, stack)
+        yield JobNetwork(directory, stack, settings)
 
 
 def write_inputs(directory, count):
