@@ -55,6 +55,7 @@
     . ExposureError             per-channel exposure limit exceeded; withdraw first
     . SignatureError
     . PriceError                the amount exceeds the agreed price
+      + BudgetExhaustedError    the job's budget does not cover another task
     . UnpaidTasksError          the requester must first pay for earlier tasks
     . ChainError                rejected by the chain or the RPC node
       + ChainUnreachableError*  the RPC node did not respond
@@ -158,6 +159,7 @@ from zerostate.errors.p2p import RelayRefusedError as RelayRefusedError
 from zerostate.errors.p2p import RemoteError as RemoteError
 from zerostate.errors.p2p import RequestTimeoutError as RequestTimeoutError
 from zerostate.errors.p2p import UnknownMessageTypeError as UnknownMessageTypeError
+from zerostate.errors.payment import BudgetExhaustedError as BudgetExhaustedError
 from zerostate.errors.payment import ChainError as ChainError
 from zerostate.errors.payment import ChainUnreachableError as ChainUnreachableError
 from zerostate.errors.payment import ChannelFrozenError as ChannelFrozenError

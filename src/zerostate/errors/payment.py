@@ -58,6 +58,12 @@ class PriceError(PaymentError):
     code = "price"
 
 
+class BudgetExhaustedError(PriceError):
+    """The remainder of a job's budget does not cover another task."""
+
+    code = "budget_exhausted"
+
+
 class UnpaidTasksError(PaymentError):
     """The requester has too many unpaid tasks to submit another."""
 

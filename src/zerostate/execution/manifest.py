@@ -223,12 +223,19 @@ class PriceTerms(_StrictModel):
         """
         if fuel_used < 0:
             raise ValueError(f"fuel_used must be non-negative, got {fuel_used}")
-        rate = "metered" if outcome == OUTCOME_OK else self.on_failure.rate(outcome)
+        rate = self.rate(outcome)
         if rate == "none":
             return Minor(0)
-        metered = fuel_used if rate == "metered" else 0
-        for_fuel = -(-self.per_gigafuel * metered // GIGAFUEL)
+        for_fuel = self.fuel_price(fuel_used) if rate == "metered" else 0
         return Minor(min(self.base + for_fuel, self.max_total))
+
+    def rate(self, outcome: str) -> Rate:
+        """Return the rate for ``ok``, or for the code of a failure."""
+        return "metered" if outcome == OUTCOME_OK else self.on_failure.rate(outcome)
+
+    def fuel_price(self, fuel_used: int) -> int:
+        """Return the charge for fuel, rounded up, before `max_total` applies."""
+        return -(-self.per_gigafuel * fuel_used // GIGAFUEL)
 
 
 @final

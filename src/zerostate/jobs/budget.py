@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final, final
 
-from zerostate.errors import PriceError
+from zerostate.errors import BudgetExhaustedError
 from zerostate.execution.manifest import GIGAFUEL, Manifest
 
 MAX_SHARES: Final = 64
@@ -65,7 +65,7 @@ class Budget:
         running. The amounts cover `executions` equal prices.
 
         Raises:
-            PriceError: The remainder is too small, even with no task running.
+            BudgetExhaustedError: The remainder is too small, even with no task running.
         """
         price = manifest.price
         most = executions * price.price(manifest.limits.fuel)
@@ -86,7 +86,7 @@ class Budget:
                 await self._settled.wait()
             remaining = self._limit - self.cost - self._reserved
             if remaining < least:
-                raise PriceError(
+                raise BudgetExhaustedError(
                     f"budget exhausted: {max(0, remaining):,} of {self._limit:,} remain,"
                     f" and the next task needs at least {least:,}"
                 ).with_hint("raise the budget, or lower the price in the manifest")

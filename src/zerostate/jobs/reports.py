@@ -80,6 +80,20 @@ def unreproduced_of(report: Response) -> tuple[_Mismatch, ...]:
     return tuple(_Mismatch(each["executor"], each["reason"]) for each in entries)
 
 
+class Move(NamedTuple):
+    """The reassignment of a task whose executor was lost, failed or was contradicted."""
+
+    from_executor: str
+    to_executor: str
+
+
+def moves_of(report: Response) -> tuple[Move, ...]:
+    entries = report.get("moves")
+    if not isinstance(entries, list):
+        return ()
+    return tuple(Move(each["from"], each["to"]) for each in entries)
+
+
 def unconfirmed_payments(task_id: str, report: Response) -> dict[str, int]:
     """Return the prices, by task id, that are due and that a report does not show as paid."""
     check = spot_check_of(report)

@@ -49,6 +49,8 @@ class JobPart:
     label: str = ""
     """Name of the task's input, which is the same in every attempt."""
     attempt: int = 1
+    is_budget_limited: bool = False
+    """Whether the client lowered the fuel limit to stay within the job's budget."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,8 @@ from opentelemetry.trace import (
 )
 
 from zerostate.errors import TaskFailedError
-from zerostate.evidence.receipt import receipt_sha256
+from zerostate.evidence.receipt import Receipt, receipt_sha256
+from zerostate.execution.manifest import PriceTerms
 from zerostate.execution.tracing import record_live_stderr, record_receipt
 from zerostate.ids import PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
@@ -28,6 +29,7 @@ from zerostate.p2p import Message
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry import LayerTracer, TraceCarrier
+from zerostate.telemetry.running_spans.running import announce_span
 from zerostate.telemetry.spans import error_type
 from zerostate.telemetry.suppression import suppress_tracing
 
@@ -107,6 +109,8 @@ class NodeTracer(LayerTracer):
         is_sampled = within.span_context().trace_flags.sampled
         context = within.extract() if is_sampled else Context()
         with self.span(spans.JOB_RUN, attributes, context=context) as span:
+            # Otherwise a node that is killed within seconds leaves tasks without a job.
+            announce_span(span)
             yield record
 
     @contextmanager
@@ -201,8 +205,15 @@ class NodeTracer(LayerTracer):
 def _job_attributes(part: JobPart | None) -> dict[str, str | int]:
     if part is None:
         return {}
-    label = {attr.TASK_LABEL: part.label} if part.label else {}
-    return {attr.JOB_ID: part.job_id, attr.TASK_ATTEMPT: part.attempt, **label}
+    attributes: dict[str, str | int] = {
+        attr.JOB_ID: part.job_id,
+        attr.TASK_ATTEMPT: part.attempt,
+    }
+    if part.label:
+        attributes[attr.TASK_LABEL] = part.label
+    if part.is_budget_limited:
+        attributes[attr.TASK_IS_BUDGET_LIMITED] = True
+    return attributes
 
 
 def link_check(rerun: RerunSpan, checked: TaskId) -> None:
@@ -320,6 +331,17 @@ def record_received_receipt(envelope: bytes) -> None:
     record_receipt(
         get_current_span(), envelope=envelope, sha256=receipt_sha256(envelope)
     )
+
+
+def record_price(terms: PriceTerms, receipt: Receipt) -> None:
+    """Record the parts of a charged result's price on the current span; receipts omit them."""
+    rate, span = terms.rate(receipt.outcome), get_current_span()
+    if rate != "none":
+        span.set_attribute(attr.PRICE_BASE, terms.base)
+    if rate == "metered":
+        for_fuel = min(terms.fuel_price(receipt.fuel_used), _MAX_INT)
+        span.set_attribute(attr.PRICE_PER_GIGAFUEL, terms.per_gigafuel)
+        span.set_attribute(attr.PRICE_FOR_FUEL, for_fuel)
 
 
 def record_failure_output(stderr: bytes) -> None:

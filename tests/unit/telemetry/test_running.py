@@ -104,6 +104,17 @@ def test_span_is_reported_after_two_seconds_then_every_five_and_at_its_end():
     ] == [("heartbeat", 2, "first"), ("heartbeat", 7, "second"), ("stop", 8, "second")]
 
 
+def test_announced_span_is_reported_at_its_start_then_every_five_seconds(monkeypatch):
+    process = Process(STACK)
+    span = process.start()
+    with monkeypatch.context() as patch:
+        patch.setattr(running, "_scan_once", lambda _: None)  # the test scans instead
+        running.announce_span(span)
+    process.reporter.scan()
+    process.run(6)
+    assert [elapsed_s(sent) for _, sent in process.heartbeats()] == [0, 5]
+
+
 def test_short_span_causes_no_request():
     process = Process(STACK)
     span = process.start()

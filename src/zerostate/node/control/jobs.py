@@ -17,7 +17,14 @@ from zerostate.execution.manifest import MAX_AMOUNT
 from zerostate.ids import TaskId, parse_task_id
 from zerostate.node.control.calls import CallSpans
 from zerostate.node.control.record import TaskRecord, result_or_raise
-from zerostate.node.control.server import Method, Params, identifier, integer, text
+from zerostate.node.control.server import (
+    Method,
+    Params,
+    flag,
+    identifier,
+    integer,
+    text,
+)
 from zerostate.node.control.task_request import submission_of, trace_headers
 from zerostate.node.control.tasks import STATUS_INTERVAL_S, TaskCommands
 from zerostate.node.layers import Layers
@@ -120,8 +127,8 @@ class JobCommands:
     async def submit(self, params: Params, progress: Progress) -> Mapping[str, object]:
         """Start a job's task under the client's ``task_id`` unless it exists, and wait for it.
 
-        The parameters are ``job_id``, ``label``, ``attempt`` and those of
-        `submission_of`. The stages are ``task.submitted``, whose ``is_new`` is false
+        The parameters are ``job_id``, ``label``, ``attempt``, ``is_budget_limited`` and
+        those of `submission_of`. The stages are ``task.submitted``, whose ``is_new`` is false
         for an existing task, ``task.accepted``, and ``task.now`` with the phase of a long
         task. ``task.submitted`` is repeated with ``waiting`` when the reason for waiting changes.
         A task that loses its executor reports ``task.queued`` with ``waiting``, until the
@@ -158,6 +165,7 @@ class JobCommands:
             _name(params, "job_id"),
             _name(params, "label") if params.get("label") else "",
             integer(params, "attempt", 1, MAX_AMOUNT),
+            flag(params, "is_budget_limited"),
         )
         submission = replace(submission_of(params), job=part)
         if task_id in self._starting:

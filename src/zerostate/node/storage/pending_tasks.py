@@ -441,6 +441,12 @@ def _parse_submission(
 
 def _parse_job(document: object) -> JobPart | None:
     match document:
-        case {"job_id": str(job_id), "label": str(label), "attempt": int(attempt)}:
-            return JobPart(job_id, label, attempt)
+        case {
+            "job_id": str(job_id),
+            "label": str(label),
+            "attempt": int(attempt),
+            **rest,
+        }:
+            is_limited = rest.get("is_budget_limited") is True
+            return JobPart(job_id, label, attempt, is_limited)
     return None

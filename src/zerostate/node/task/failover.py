@@ -77,6 +77,8 @@ async def find_another(
         await task.progress("task.returned", f"{executor} reconnected with the task")
         return AcceptedTask(failed.guild, assignment)
     if replacement is not None:
+        if replacement.assignment.executor != executor:
+            task.report.moves.append((executor, replacement.assignment.executor))
         return replacement
     is_specific = isinstance(
         cause, SpotCheckError | TaskDeadlineError | TaskInterruptedError

@@ -35,7 +35,11 @@ from zerostate.node.storage.pending_tasks import ExpectedTask
 from zerostate.node.task.payment import Debts
 from zerostate.node.task.report import AmountDue, TaskReport, failure_of, known_code
 from zerostate.node.task.transfer import parse
-from zerostate.node.tracing import record_failure_output, record_received_receipt
+from zerostate.node.tracing import (
+    record_failure_output,
+    record_price,
+    record_received_receipt,
+)
 from zerostate.p2p import Message, PeerNode
 from zerostate.telemetry import TraceCarrier
 
@@ -138,6 +142,7 @@ def verify_result(
         )
         report.receipt_verified = True
         report.owed = AmountDue.by(result.receipt, manifest.price, report.receipt)
+        record_price(manifest.price, report.receipt)
     if not is_ok:
         raise failure_of(result)
     if not report.receipt_verified:

@@ -9,6 +9,7 @@ from typing import Final, Self, final
 from zerostate._base.control_characters import escape
 from zerostate.errors import (
     ERROR_CODES,
+    BudgetExhaustedError,
     BundleError,
     ExecutionError,
     ExecutorBusyError,
@@ -63,6 +64,7 @@ _EXECUTOR_FAULTS: Final = (ExecutorBusyError, WorkerLostError)
 _REQUESTER_CODES: Final = frozenset(
     error.code
     for error in (
+        BudgetExhaustedError,
         InputFileError,
         InvalidQueryError,
         NotReproducedError,
@@ -190,6 +192,8 @@ class TaskReport:
     unreproduced: list[Mismatch] = field(default_factory=list)
     """Failures and prices that were not reproduced, but do not prove dishonesty."""
     checks: list[AcceptedCheck] = field(default_factory=list)
+    moves: list[tuple[PeerId, PeerId]] = field(default_factory=list)
+    """Each executor that lost the task, and the one that replaced it."""
     checked_task: TaskId | None = None
     """If this task is a check, the task whose result it checks."""
     error_code: str | None = None
@@ -223,7 +227,9 @@ class TaskReport:
             "checked_task": self.checked_task,
         }
         unreproduced = [asdict(mismatch) for mismatch in self.unreproduced]
+        moves = [{"from": lost, "to": other} for lost, other in self.moves]
         return {
+            **({"moves": moves} if moves else {}),
             **({"unreproduced": unreproduced} if unreproduced else {}),
             **({"spot_check": check} if self.spot_check or self.checks else {}),
             **({"unchecked": self.unchecked_reason} if self.unchecked_reason else {}),

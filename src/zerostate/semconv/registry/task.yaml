@@ -65,6 +65,29 @@ attributes:
     stability: development
     examples: [1575]
     annotations: {sensitivity: guild, constant: TASK_PRICE}
+  - key: price.base
+    type: int
+    brief: The fixed part of a task's price, in minor units.
+    stability: development
+    examples: [1000]
+    annotations: {sensitivity: guild, constant: PRICE_BASE}
+  - key: price.per_gigafuel
+    type: int
+    brief: The price of a billion units of fuel, in minor units.
+    stability: development
+    examples: [1000000]
+    annotations: {sensitivity: guild, constant: PRICE_PER_GIGAFUEL}
+  - key: price.for_fuel
+    type: int
+    brief: The charge for the receipt's fuel, in minor units, before the cap on the price applies.
+    stability: development
+    examples: [575]
+    annotations: {sensitivity: guild, constant: PRICE_FOR_FUEL}
+  - key: task.is_budget_limited
+    type: boolean
+    brief: Whether the job's budget lowered the task's fuel limit.
+    stability: development
+    annotations: {sensitivity: guild, constant: TASK_IS_BUDGET_LIMITED}
   - key: task.rerun.cost
     type: int
     brief: The amount due to other executors for spot checks of the task, in minor units.
@@ -195,6 +218,8 @@ spans:
         requirement_level: {conditionally_required: The task is part of a job.}
       - ref: task.attempt
         requirement_level: {conditionally_required: The task is part of a job.}
+      - ref: task.is_budget_limited
+        requirement_level: {conditionally_required: It is true.}
       - ref: task.label
         requirement_level: {conditionally_required: The task's input has a name.}
       - ref: guild.id
@@ -206,7 +231,7 @@ spans:
     brief: Run one module over many inputs
     note: >-
       The parent of one `task.run` per attempt. The span of a resumed job is a child of its
-      first `job.run`.
+      first `job.run`. Its first heartbeat is sent when it starts.
     stability: development
     annotations: {constant: JOB_RUN}
     entity_associations: [zerostate.peer]
@@ -246,6 +271,12 @@ spans:
       - {ref: peer.name, requirement_level: recommended}
       - ref: receipt.sha256
         requirement_level: {conditionally_required: The result has a receipt.}
+      - ref: price.base
+        requirement_level: {conditionally_required: The verified receipt's outcome is charged.}
+      - ref: price.per_gigafuel
+        requirement_level: {conditionally_required: Its fuel is charged too.}
+      - ref: price.for_fuel
+        requirement_level: {conditionally_required: Its fuel is charged too.}
       - ref: wasm.stderr
         brief: The last 2 KiB of standard error.
         requirement_level: {conditionally_required: The module wrote some and failed.}

@@ -4,11 +4,12 @@ import os
 import weakref
 from collections import deque
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from logging import Logger
 from typing import TYPE_CHECKING, Final, final
 
 from opentelemetry.context import _SUPPRESS_INSTRUMENTATION_KEY, attach, set_value
-from opentelemetry.trace import TracerProvider
+from opentelemetry.trace import Span, TracerProvider
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.telemetry.export import DestinationConfig
@@ -102,6 +103,7 @@ class RunningSpanReporter:
         self._scanning = native.new_lock()
         self._encoder: SpanEncoder | None = None
         self._forwarded: deque[bytes] = deque(maxlen=MAX_FORWARDED)
+        self._announced: deque[RecordedSpan] = deque(maxlen=MAX_REPORTED_SPANS)
         self._reported: dict[int, tuple[RecordedSpan, int]] = {}
         """Each reported span and the monotonic time of its next heartbeat, by `id`."""
 
@@ -136,7 +138,9 @@ class RunningSpanReporter:
         open_spans = self._provider.open_spans
         open_spans.prune(also_held=self._reported.keys())
         now_ns, monotonic_ns = self._clock.wall_ns(), self._clock.monotonic_ns()
-        spans = _sampled(open_spans, now_ns - FIRST_HEARTBEAT_S * NS_PER_S)
+        spans = [self._announced.popleft() for _ in range(len(self._announced))]
+        spans = [span for span in spans if span.end_time is None]
+        spans += _sampled(open_spans, now_ns - FIRST_HEARTBEAT_S * NS_PER_S)
         if not (spans or self._reported or self._forwarded):
             return
         senders = [sender for sender in self._senders if sender.is_enabled()]
@@ -193,6 +197,12 @@ class RunningSpanReporter:
         )
         self._start()
 
+    def announce(self, span: RecordedSpan) -> None:
+        self._announced.append(span)
+        # The periodic scan may be a second away, and a probe may block the caller.
+        with suppress(RuntimeError):  # thread limit: the periodic scan reports the span
+            native.Thread(_scan_once, self)
+
     def shutdown(self, timeout_s: float) -> None:
         """Send the pending stop events and stop. Spans that are still open expire."""
         self._is_shut_down = True
@@ -235,6 +245,17 @@ def forward_heartbeat(
             reporter.forward(payload, interval_s)
 
 
+def announce_span(span: Span) -> None:
+    """Send the first heartbeat of an open span now, instead of at `FIRST_HEARTBEAT_S`.
+
+    Never blocks. Does nothing unless the span's provider reports its running spans.
+    """
+    if isinstance(span, RecordedSpan) and span.bits & SAMPLED:
+        for open_spans, reference in list(_REPORTERS.items()):
+            if span in open_spans.owners and (reporter := reference()) is not None:
+                reporter.announce(span)
+
+
 def _sampled(open_spans: OpenSpans, started_by_ns: int) -> list[RecordedSpan]:
     return [
         span
@@ -243,6 +264,11 @@ def _sampled(open_spans: OpenSpans, started_by_ns: int) -> list[RecordedSpan]:
         and span.bits & SAMPLED
         and span.end_time is None
     ]
+
+
+def _scan_once(reporter: RunningSpanReporter) -> None:
+    attach(set_value(_SUPPRESS_INSTRUMENTATION_KEY, True))
+    reporter.scan()
 
 
 def _run(reference: "weakref.ref[RunningSpanReporter]", stop: native.Event) -> None:
