@@ -30,8 +30,10 @@ from zerostate.jobs.budget import CROSS_CHECKED_EXECUTIONS, Budget, fuel_within
 from zerostate.jobs.control import ControlClient, ControlError, Progress
 from zerostate.jobs.node_lookup import control_socket
 from zerostate.jobs.reports import (
+    Move,
     Response,
     SpotCheck,
+    moves_of,
     object_field,
     spot_check_of,
     unreproduced_of,
@@ -207,6 +209,7 @@ class JobRunner:
         compiling: Ids of those whose executor is compiling the module.
         waiting: Why the queued tasks have no executor, by task id.
         retried: Number of failed attempts that were followed by another.
+        moves: The reassignments of tasks to another executor, each with the input's label.
     """
 
     def __init__(
@@ -235,6 +238,7 @@ class JobRunner:
         self.compiling: Final = set[str]()
         self.waiting: Final[dict[str, str]] = {}
         self.retried = 0
+        self.moves: Final[list[tuple[str, Move]]] = []
 
     @property
     def cost(self) -> int:
@@ -266,7 +270,7 @@ class JobRunner:
             ProcessError: The node did not respond or restart in time.
         """
         retries, accepted_before = self._retries, self._accepted
-        insufficient, was_doubted = 0, False
+        insufficient, was_doubted, is_retry = 0, False, False
         # Pinned, so that the reservation holds if the node restarts with another setting.
         part.params = {"spot_check_by": self.spot_check_by, **part.params}
         executions = CROSS_CHECKED_EXECUTIONS if part.is_cross_checked else 1
@@ -278,6 +282,7 @@ class JobRunner:
                 committed=part.committed,
                 executions=executions,
             ) as amount:
+                self.retried += is_retry  # only now, because the budget may deny it
                 part.on_reserve(part.task_id, amount)
                 part.fuel = fuel_within(part.manifest, amount // executions)
                 accepted = self._accepted
@@ -309,14 +314,16 @@ class JobRunner:
                 retries -= 1
             part.on_retry(attempt)
             part.number, part.committed = part.number + 1, 0
-            if code not in _INTERRUPTION_CODES:
-                self.retried += 1
-                if not is_starved and (executor := attempt.task.get("executor")):
-                    part.failed_on.append(str(executor))
+            is_retry = code not in _INTERRUPTION_CODES
+            executor = attempt.task.get("executor")
+            if is_retry and executor and not is_starved:
+                part.failed_on.append(str(executor))
 
     def _count(self, part: Part, attempt: Attempt) -> None:
         if attempt.task_id not in part.counted:
             self._budget.cost += attempt.price
+        label = str(part.params.get("label", ""))
+        self.moves.extend((label, move) for move in moves_of(attempt.report))
         self.warning = str(attempt.report.get("warning", self.warning))
         for executor, reason in unreproduced_of(attempt.report):
             self.unreproduced[executor] += 1
@@ -442,6 +449,7 @@ class JobRunner:
             limits = {**part.manifest.limits.model_dump(), "fuel": part.fuel}
             fields = object_field(part.params, "manifest") or {}
             params["manifest"] = {**fields, "limits": limits}
+            params["is_budget_limited"] = True
         if part.span is not None:
             params["trace_headers"] = await part.span.headers()
         is_new: bool | None = None
