@@ -1,11 +1,13 @@
-"""The failed inputs of ``task map`` by cause, and its suspect outputs by executor."""
+"""The failed inputs of ``task map`` by cause, and the moved and suspect ones by executor."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, final
 
 from zerostate._base.failures import Failure
 from zerostate.cli.failures import one_line
 from zerostate.jobs.file_job import FailedInput
+from zerostate.jobs.reports import Move
 from zerostate.jobs.scripts import import_hint
 from zerostate.trace_analysis.error_groups.program_errors import (
     error_line,
@@ -84,6 +86,18 @@ class JobFailures:
 
     def _by_size(self) -> list[list[FailedInput]]:
         return sorted(self._groups.values(), key=len, reverse=True)
+
+
+def move_lines(
+    moves: Iterable[tuple[str, Move]], named: Callable[[str], str]
+) -> Iterator[str]:
+    """Name the inputs that moved between each pair of executors."""
+    labels: defaultdict[Move, list[str]] = defaultdict(list)
+    for label, move in moves:
+        labels[move].append(label)
+    for (source, target), moved in labels.items():
+        route = f"from {named(source)} to {named(target)}"
+        yield one_line(f"moved {route}: {_abridged(sorted(moved))}")
 
 
 def suspect_output_lines(

@@ -27,6 +27,7 @@ from zerostate.cli.responses import parse_optional
 from zerostate.cli.task.job_failures import (
     FIRST_INPUTS,
     JobFailures,
+    move_lines,
     suspect_output_lines,
 )
 from zerostate.cli.task.termination import run_until_stopped
@@ -238,6 +239,10 @@ class _Job:
             "completed_earlier": self.files.resumed,
             "failed": self._failures.as_json(),
             "retries": self._runner.retried,
+            "moves": [
+                {"input": label, "from": source, "to": target}
+                for label, (source, target) in self._runner.moves
+            ],
             "cost": self._runner.cost,
             "unpaid": sum(self._directory.unpaid.values()),
             "unsettled_tasks": len(self._directory.unsettled),
@@ -264,6 +269,7 @@ class _Job:
             "failed": self._span.failed,
             "retried": self._runner.retried,
             "redone after a failed check": len(self.files.redone),
+            "moved": len({label for label, _ in self._runner.moves}),
         }
         total_cost = _cost_text(self._runner.cost, sum(self._directory.unpaid.values()))
         notes = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
@@ -274,6 +280,7 @@ class _Job:
         )
         for executor, tasks in self.files.executors.most_common():
             yield f"{tasks:>6}  {named(executor)}"
+        yield from move_lines(self._runner.moves, named)
         yield _check_line(self._runner, is_resumed=bool(self.files.resumed))
         for executor, why in _unchecked(self._runner).items():
             yield one_line(

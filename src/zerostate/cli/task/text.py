@@ -11,7 +11,12 @@ from zerostate.cli.responses import parse_optional, parse_response
 from zerostate.cli.task.live_progress import TaskProgress, format_elapsed
 from zerostate.cli.text import columns
 from zerostate.errors import ProcessError
-from zerostate.jobs.reports import object_field, spot_check_of, unreproduced_of
+from zerostate.jobs.reports import (
+    moves_of,
+    object_field,
+    spot_check_of,
+    unreproduced_of,
+)
 from zerostate.units import NS_PER_S
 
 MAX_OUTPUT_LINES: Final = 3
@@ -97,6 +102,8 @@ def short_lines(response: Response) -> Iterator[Line]:
         yield f"{task_id}  failed: {one_line(str(outcome))}", True
     if task.get("executor") is not None:
         yield f"program  {one_line(_program_summary(task, receipt))}", False
+    for source, target in moves_of(response):
+        yield one_line(f"moved    from {source} to {target}"), False
     if task.get("output_bytes"):
         yield from _output(task, task_id)
     if receipt is not None:
