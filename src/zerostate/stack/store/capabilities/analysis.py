@@ -2,20 +2,25 @@
 
 import asyncio
 import statistics
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, Protocol, TypeAlias, final
 
 import pyarrow as pa
 
+from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store.aggregates.failure_shapes import failed_traces_of
 from zerostate.stack.store.context.omissions import report_omission
+from zerostate.stack.store.context.result_memory import TooManySpansError
 from zerostate.stack.store.contract import Reader
+from zerostate.stack.store.evaluation import TraceTree, values
 from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.evaluation.span_classes import SpanClasses, class_of, notable
+from zerostate.stack.store.evaluation.values import numbers as numeric
 from zerostate.stack.store.model.records import SeriesQuery, Trace, TraceQuery
 from zerostate.stack.store.model.summaries import trace_title
 from zerostate.stack.traceql.syntax import (
+    Attribute,
     Expression,
     Field,
     Filter,
@@ -88,6 +93,9 @@ class Sample(NamedTuple):
     """Whether it has every trace."""
 
 
+Fields: TypeAlias = Mapping[str, Attribute | Field]
+"""Fields of spans, by the name of their column."""
+
 FailedTraces: TypeAlias = tuple[pa.Table, bool]
 """A table of `failure_shapes.SCHEMA`, newest first, and whether older traces may be missing."""
 
@@ -128,6 +136,24 @@ class Analysis(Protocol):
         self, spans: SpanRange, by: Expression | None
     ) -> tuple[Population, Population]:
         """Return the spans that match `by` and those that do not; both empty on timeout."""
+
+    async def distinct(
+        self, spans: SpanRange, strings: Fields, numbers: Fields, limit: int
+    ) -> pa.Table:
+        """Return up to `limit` distinct combinations of the values of `spans`, in any order.
+
+        The columns are those of `distinct_schema`, and null where a span has no such value.
+
+        Raises:
+            QueryDeadlineError: The query timed out.
+            TooManySpansError: The combinations exceed the engine's memory.
+        """
+
+
+def distinct_schema(strings: Fields, numbers: Fields) -> pa.Schema:
+    return pa.schema(
+        dict.fromkeys(strings, pa.string()) | dict.fromkeys(numbers, pa.float64())
+    )
 
 
 def sample_rank(trace_id: bytes) -> int:
@@ -206,6 +232,27 @@ class PlainAnalysis:
             await self._population(spans, by),
             await self._population(spans, Unary("!", by, Type.BOOLEAN)),
         )
+
+    async def distinct(
+        self, spans: SpanRange, strings: Fields, numbers: Fields, limit: int
+    ) -> pa.Table:
+        page = await self._reader.find_spans(spans.query(_MAX_SAMPLED_SPANS))
+        if page.is_partial:
+            raise QueryDeadlineError("the query timed out; narrow the time range")
+        if len(page.spans) == _MAX_SAMPLED_SPANS:
+            raise TooManySpansError("too many spans match; narrow the time range")
+        found: set[tuple[object, ...]] = set()
+        for row in page.spans:
+            tree = TraceTree(Trace(row.span.trace_id, (row,)))
+            columns: list[Iterator[object]] = [
+                (value for value in values(field, row, tree) if isinstance(value, str))
+                for field in strings.values()
+            ]
+            columns += (numeric(values(f, row, tree)) for f in numbers.values())
+            found.add(tuple(next(column, None) for column in columns))
+        schema = distinct_schema(strings, numbers)
+        rows = [dict(zip(schema.names, each, strict=True)) for each in found]
+        return pa.Table.from_pylist(rows[:limit], schema)
 
     async def _population(
         self, spans: SpanRange, condition: Expression | None

@@ -20,10 +20,12 @@ from zerostate.stack.store.aggregates.span_metrics import (
 )
 from zerostate.stack.store.capabilities.analysis import (
     FailedTraces,
+    Fields,
     Population,
     Sample,
     SpanRange,
     TraceSize,
+    distinct_schema,
     report_timeout,
 )
 from zerostate.stack.store.evaluation.span_classes import SpanClasses
@@ -131,6 +133,22 @@ class SqlAnalysis:
             return await self._run(partial(_split, spans, by))
         report_timeout()
         return Population(), Population()
+
+    async def distinct(
+        self, spans: SpanRange, strings: Fields, numbers: Fields, limit: int
+    ) -> pa.Table:
+        columns = {name: Column(each, Type.STRING) for name, each in strings.items()}
+        columns |= {name: Column(each, Type.NUMBER) for name, each in numbers.items()}
+        statement = select(*columns).distinct().from_(SPANS).limit(limit)
+
+        def read(snapshot: BackendSnapshot) -> pa.Table:
+            snapshot = snapshot.with_deadline(monotonic() + DEFAULT_TIMEOUT_S)
+            found = snapshot.select_range(
+                spans.first_ns, spans.last_ns, spans.condition
+            )
+            return found.table(statement, columns, distinct_schema(strings, numbers))
+
+        return await self._run(read)
 
 
 def _newest_traces(query: TraceQuery, snapshot: BackendSnapshot) -> list[bytes]:
