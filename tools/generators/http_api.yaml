@@ -108,6 +108,9 @@ parameters:
   limit@logs: page size; 100 by default, at most 1,000
   limit@tasks: page size in traces, and limit on the tasks of jobs; 50 by default, at most 200
   excludeJobs: "`true` omits the traces of the jobs in `/api/zs/jobs`"
+  state@tasks: only the tasks with this `state`, such as `failed`
+  judgement: only the tasks with this `judgement`, such as `contradicts`
+  text@tasks: case-insensitive substring of the program, input, error type, a peer or an ID
   job: job ID, in a trace with several jobs; the first by default
   task: task ID, in a trace with several tasks; the first by default
   words: up to 16 case-insensitive substrings of the displayed message; quote a phrase
@@ -289,6 +292,20 @@ fields:
   Figure.why: empty if confirmed
   JobSummary.durationNano: total of all runs
   JobSummary.completed: in the list, this and the other totals are null until the job ends
+  JobSummary.cost: the sum of `paidCost` and `unpaidCost`
+  paidCost: the part of `cost` that executors have countersigned
+  Job.moved: number of inputs that the node reassigned to another executor
+  Job.results: number of outputs whose tasks are in the trace
+  Job.checkedResults: number of those that a spot check confirmed
+  isOverBudget: "`true` if it used up the fuel that its share of the budget pays for"
+  TaskMove.reason: the error type of the execution that was replaced
+  Task.priceParts: null for a free task, or if the requester did not record them
+  PriceParts.fuel: null if only the base price is charged
+  aboveCap: the part of the sum that exceeds `max_total`, and is not charged
+  FuelCharge.isLimit: "`true` if the fuel limit is billed"
+  PeerConnection.silentSinceUnixNano: the last report of a connection that is neither open nor known to be closed
+  Network.silentSinceUnixNano: the last sign of life of each peer that is no longer heard from
+  NetworkPayments.partial: "`true` if payments or their payees are missing"
   Job.summary: where the time went
   extentNano: from the start of the first run to the end of the last
   failures: one example of each cause, most frequent first
@@ -532,8 +549,8 @@ sections:
       query: rule! since@backtest
     /api/zs/tasks:
       returns: TaskList
-      summary: Recent `tasks` of the peer network, newest first; paginated.
-      query: start end since limit@tasks pageToken excludeJobs
+      summary: Recent `tasks` of the peer network, newest first; paginated. With a filter, a page examines up to 500 candidates, so even an empty one may have a `nextPageToken`.
+      query: start end since limit@tasks pageToken excludeJobs state@tasks judgement text@tasks
     /api/zs/tasks/{trace_id}:
       returns: Task
       summary: One task, checked against its signed receipts and payments.
@@ -556,6 +573,10 @@ sections:
     /api/zs/network:
       returns: Network
       summary: The `peers` and their `connections`.
+      query: start end since
+    /api/zs/network/payments:
+      returns: NetworkPayments
+      summary: The countersigned amounts that each of the `peers` has paid and earned in the time range.
       query: start end since
     /api/zs/network/messages:
       returns: GossipMessages

@@ -76,6 +76,10 @@ class TraceVerdict:
     def text(self) -> str:
         if self.verdict == "verified" and self.payment is None:
             return "The trace is verified: signed as claimed, with nothing to pay."
+        if self.verdict == "unpaid" and (counts := dict(self.task_verdicts)):
+            unpaid, total = counts["unpaid"], sum(counts.values())
+            verb = "has" if unpaid == 1 else "have"
+            return f"{unpaid:,} of {total:,} tasks {verb} no proof of payment."
         return f"The trace is {_VERDICT_TEXT[self.verdict]}."
 
     @property

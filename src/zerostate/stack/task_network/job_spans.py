@@ -21,7 +21,13 @@ from zerostate.semconv import spans
 from zerostate.stack.otlp import AnyValue, StatusCode
 from zerostate.stack.store import StoredSpan
 from zerostate.stack.task_network.job_time import Interval, split
-from zerostate.stack.task_network.schemas import JobTaskState, Peer, Phase, RunState
+from zerostate.stack.task_network.schemas import (
+    JobTaskState,
+    Peer,
+    Phase,
+    RunState,
+    TaskMove,
+)
 from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
 
 
@@ -77,6 +83,12 @@ class JobSpan:
 
     def count(self, key: str) -> int | None:
         return count_of(self.attributes.get(key))
+
+
+def is_over_budget(attributes: Mapping[str, object]) -> bool:
+    """Return whether a ``task.run`` ran out of fuel because its job's budget lowered the limit."""
+    is_limited = attributes.get(attr.TASK_IS_BUDGET_LIMITED) in (True, "true")
+    return is_limited and attributes.get(attr.ERROR_TYPE) == OutOfFuelError.code
 
 
 def count_of(value: object) -> int | None:
@@ -177,19 +189,51 @@ class JobTask:
     def state(self) -> JobTaskState:
         run = self.run
         has_result = self.executions and self.executions[-1].span.state == "completed"
-        # A late result is paid after its span has ended.
-        is_paid_later = run.state != "completed" or not run.text(attr.JOB_ID)
-        if has_result and self.price and is_paid_later:
-            is_paid = any(span.state == "completed" for span in self.payments)
-            return "completed" if is_paid else "unpaid"
+        if has_result and self.price:
+            return "unpaid" if self.unpaid else "completed"
         if run.state == "failed":
-            return "retried" if self.is_superseded else self.failure_state
+            if self.is_superseded:
+                return "retried"
+            return (
+                "over_budget" if is_over_budget(run.attributes) else self.failure_state
+            )
         is_queued = run.state == "running" and (
             not self.executions or self.executions[-1].state == "failed"
         )
         if any(execution.state == "running" for execution in self.executions):
             is_queued = False  # only its backup has failed
         return "queued" if is_queued else run.state
+
+    @property
+    def unpaid(self) -> int:
+        """The price, unless the executor has countersigned its payment."""
+        # A late result has no job id, and is paid after its span has ended.
+        has_paid_itself = self.run.state == "completed" and self.run.text(attr.JOB_ID)
+        if has_paid_itself or any(span.state == "completed" for span in self.payments):
+            return 0
+        return self.price
+
+    @property
+    def moves(self) -> list[TaskMove]:
+        """The reassignments to another executor; a backup, which overlaps, is not one."""
+        moves: list[TaskMove] = []
+        ordered = sorted(self.executions, key=lambda each: each.span.start_ns)
+        for index, execution in enumerate(ordered[1:], 1):
+            last = max(ordered[:index], key=lambda each: each.span.end_ns)
+            is_over = last.span.end_ns <= execution.span.start_ns
+            if is_over and last.executor != execution.executor:
+                moves.append(
+                    {
+                        "fromExecutor": last.executor,
+                        "toExecutor": execution.executor,
+                        "reason": last.span.text(attr.ERROR_TYPE),
+                    }
+                )
+        return moves
+
+    @property
+    def has_output(self) -> bool:
+        return self.state in {"completed", "unpaid"} and not self.is_superseded
 
     @property
     def has_final_outcome(self) -> bool:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import median_low
 from typing import Final
 
+from zerostate.errors import BudgetExhaustedError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.stack.task_network.job_failures import group_failures
@@ -12,10 +13,11 @@ from zerostate.stack.task_network.job_spans import (
     Execution,
     JobSpan,
     JobTask,
+    is_over_budget,
     limit_failures,
     tasks_of,
 )
-from zerostate.stack.task_network.job_suspects import suspect_tasks
+from zerostate.stack.task_network.job_suspects import checked_tasks, suspect_tasks
 from zerostate.stack.task_network.job_time import (
     Interval,
     attribute_time,
@@ -46,13 +48,27 @@ IDLE_TIMEOUT_NS: Final = 60 * NS_PER_S
 """Inactivity after which a job without a ``job.run`` span is considered interrupted."""
 
 
-def job_summaries(runs: Iterable[JobSpan]) -> list[JobSummary]:
-    """Return a list entry for each job of the ``job.run`` spans, newest first."""
+def job_summaries(runs: Iterable[JobSpan], rows: Iterable[JobSpan]) -> list[JobSummary]:
+    """Return a list entry for each job of the ``job.run`` spans, newest first.
+
+    `rows` are the ``task.run`` and payment spans of at least the tasks that may be unpaid.
+    """
+    ordered = sorted(rows, key=lambda span: span.start_ns)
+    unpaid = Counter[tuple[bytes, str]]()
+    for task in tasks_of(ordered, ordered):
+        unpaid[task.first.trace_id, task.first.text(attr.JOB_ID)] += task.unpaid
     jobs: defaultdict[tuple[bytes, str], list[JobSpan]] = defaultdict(list)
     for run in sorted(runs, key=lambda run: run.start_ns):
         jobs[run.trace_id, run.text(attr.JOB_ID)].append(run)
-    newest = sorted(jobs.values(), key=lambda job: -job[-1].start_ns)
-    return [_summary(job) for job in newest]
+    newest = sorted(jobs, key=lambda key: -jobs[key][-1].start_ns)
+    return [_with_unpaid(_summary(jobs[key]), unpaid[key]) for key in newest]
+
+
+def _with_unpaid(summary: JobSummary, unpaid: int) -> JobSummary:
+    """Divide the cost as ``task map`` prints it: what is countersigned, and what is owed."""
+    cost = summary["cost"]
+    paid = None if cost is None else max(0, int(cost) - unpaid)
+    return summary | {"paidCost": _amount(paid), "unpaidCost": str(unpaid)}
 
 
 def _summary(runs: Sequence[JobSpan]) -> JobSummary:
@@ -76,7 +92,10 @@ def _summary(runs: Sequence[JobSpan]) -> JobSummary:
         "failed": last.count(attr.JOB_FAILED),
         "suspectOutputs": last.count(attr.JOB_SUSPECT_OUTPUTS) or 0,
         "cost": _amount(last.count(attr.JOB_COST)),
+        "paidCost": None,
+        "unpaidCost": "0",
         "budget": _amount(last.count(attr.JOB_BUDGET)),
+        "isBudgetExhausted": last.text(attr.ERROR_TYPE) == BudgetExhaustedError.code,
     }
 
 
@@ -110,9 +129,10 @@ def job_details(
     states = Counter(task.state for task in tasks if not task.is_superseded)
     checks_cost = sum(task.run.count(attr.RERUN_COST) or 0 for task in tasks)
     cost = str(sum(task.price for task in tasks) + checks_cost)
+    summary["cost"] = summary["cost"] or cost
+    results = states["completed"] + states["unpaid"]
     if summary["completed"] is None:
-        completed = states["completed"] + states["unpaid"]
-        summary |= {"completed": completed, "failed": states["failed"]}
+        summary |= {"completed": results, "failed": states["failed"]}
     executions = [execution for task in tasks for execution in task.executions]
     median_ns = _median_ns(executions, MIN_COMPLETED)
     limit_ns = None
@@ -122,12 +142,17 @@ def job_details(
     stragglers = _stragglers(executions, limit_ns, services)
     times = attribute_time(_intervals(runs, tasks))
     failures, groups = group_failures(tasks)
-    suspects = suspect_tasks(tasks, runs, ordered)
+    checked = checked_tasks(tasks, ordered)
+    suspects = suspect_tasks(tasks, runs, checked)
+    entries = [
+        _task_entry(task, start_ns, stragglers, suspects, groups.get(id(task)))
+        for task in tasks
+    ]
     waits_ns = [task.wait_ns for task in tasks if task.executions]
     phases = _program_phases(tasks, program_spans)
     phases_cost = sum(int(phase["price"]) for phase in phases if not phase["depth"])
     return {
-        **summary,
+        **_with_unpaid(summary, sum(task.unpaid for task in tasks)),
         "summary": summarise(times, names, median_low(waits_ns or [0])),
         "phases": [
             {"phase": phase, "executor": peer_id or None, "durationNano": time_ns}
@@ -136,23 +161,22 @@ def job_details(
         "suspectOutputs": max(summary["suspectOutputs"], len(suspects)),
         "programPhases": phases,
         "costOutsidePhases": str(max(0, int(cost) - checks_cost - phases_cost)),
-        "cost": summary["cost"] or cost,
         "tasksCost": cost,
         "checksCost": str(checks_cost),
         "running": states["running"],
         "queued": states["queued"],
         "waiting": _wait_reasons(tasks, ordered),
         "retried": sum(task.state == "retried" for task in tasks),
+        "moved": len({e["label"] or e["taskId"] for e in entries if e["moves"]}),
+        "results": results,
+        "checkedResults": len(checked),
         "startTimeUnixNano": str(start_ns),
         "extentNano": end_ns - start_ns,
         "medianNano": median_ns,
         "stragglerNano": limit_ns,
         "executors": _executors(tasks, stragglers, names),
         "failures": failures,
-        "tasks": [
-            _task_entry(task, start_ns, stragglers, suspects, groups.get(id(task)))
-            for task in tasks
-        ],
+        "tasks": entries,
         "partial": False,
     }
 
@@ -235,12 +259,13 @@ def _executors(
 ) -> list[JobExecutor]:
     executions: defaultdict[str, list[Execution]] = defaultdict(list)
     costs, inputs = Counter[str](), Counter[tuple[str, str]]()
-    unreproduced = Counter[str]()
+    unpaid, unreproduced = Counter[str](), Counter[str]()
     for task in tasks:
         for run in task.runs:
             unreproduced.update(run.text(attr.TASK_UNREPRODUCED).split())
         if task.executor:
             costs[task.executor] += task.price
+            unpaid[task.executor] += task.unpaid
             inputs[task.executor, task.state] += not task.is_superseded
         for execution in task.executions:
             if execution.is_resumed and execution.state == "completed":
@@ -263,6 +288,8 @@ def _executors(
                 "stragglers": sum(id(execution) in stragglers for execution in own),
                 "medianNano": _median_ns(own, 1),
                 "cost": str(costs[peer_id]),
+                "paidCost": str(costs[peer_id] - unpaid[peer_id]),
+                "unpaidCost": str(unpaid[peer_id]),
             }
         )
         if unreproduced[peer_id]:
@@ -295,12 +322,14 @@ def _task_entry(
 ) -> JobTaskRow:
     run, state = task.run, task.state
     error = TaskError(type=run.text(attr.ERROR_TYPE), message=run.error_message)
+    is_starved = is_over_budget(run.attributes)
+    has_failed = run.state == "failed" and state != "completed" and not is_starved
     return {
         "taskId": run.text(attr.TASK_ID),
         "label": task.first.text(attr.TASK_LABEL),
         "attempt": task.first.count(attr.TASK_ATTEMPT) or 1,
         "state": state,
-        "error": error if run.state == "failed" and state != "completed" else None,
+        "error": error if has_failed else None,
         "executor": task.executor or None,
         "price": _amount(run.count(attr.TASK_PRICE)),
         "waitNano": task.wait_ns,
@@ -309,6 +338,9 @@ def _task_entry(
             id(execution) in stragglers for execution in task.executions
         ),
         "isSuspect": id(task) in suspects,
+        "isUnpaid": task.unpaid > 0,
+        "isOverBudget": is_starved,
+        "moves": task.moves,
         "executions": [
             {
                 "executor": execution.executor,

@@ -5,18 +5,25 @@ from typing import Literal, NotRequired, TypedDict
 
 Judgement = Literal["confirmed", "contradicts", "unchecked"]
 
+Verdict = Literal[
+    "verified", "unpaid", "no evidence", "differs", "conflicting", "forged"
+]
+
 Phase = Literal[
     "checking", "compiling", "transferring", "executing", "paying", "queued", "idle"
 ]
 RunState = Literal["running", "unfinished", "cancelled", "failed", "completed"]
-JobTaskState = Literal[RunState, "queued", "unpaid", "retried"]
+JobTaskState = Literal[RunState, "queued", "unpaid", "retried", "over_budget"]
 
-TaskState = Literal["running", "unfinished", "failed", "cancelled", "done", "paid"]
+TaskState = Literal[
+    "running", "unfinished", "failed", "over_budget", "cancelled", "done", "paid"
+]
 """Task state, derived from the requester's root span.
 
 * running: the root span has heartbeats or, if it never had any, the trace has recent spans;
 * unfinished: neither; the requester exited or its span was lost;
 * failed, cancelled: as reported by the root span;
+* over_budget: ran out of the fuel that its share of a job's budget pays for;
 * done: succeeded, and is either free or has no verified payment in the trace;
 * paid: succeeded, and is paid by a channel state that both parties signed.
 """
@@ -183,10 +190,22 @@ class ChannelSettlement(TypedDict):
     nonces: Sequence[str]
 
 
+class FuelCharge(TypedDict):
+    fuel: str
+    isLimit: bool
+    perGigafuel: str
+    amount: str
+
+
+class PriceParts(TypedDict):
+    base: str
+    fuel: FuelCharge | None
+    aboveCap: str
+
+
 class Task(TaskSummary, TaskTimeline):
-    verdict: Literal[
-        "verified", "unpaid", "no evidence", "differs", "conflicting", "forged"
-    ]
+    verdict: Verdict
+    priceParts: PriceParts | None
     reasons: Sequence[str]
     figures: list[Figure]
     receipt: dict[str, str] | None
@@ -196,6 +215,7 @@ class Task(TaskSummary, TaskTimeline):
 
 class TasksVerdict(TypedDict):
     judgement: Judgement
+    verdict: Verdict
     text: str
     taskId: str | None
     reasons: Sequence[str]
@@ -215,7 +235,10 @@ class JobSummary(TypedDict):
     failed: int | None
     suspectOutputs: int
     cost: str | None
+    paidCost: str | None
+    unpaidCost: str
     budget: str | None
+    isBudgetExhausted: bool
 
 
 class JobList(TypedDict):
@@ -241,6 +264,8 @@ class JobExecutor(TypedDict):
     stragglers: int
     medianNano: int | None
     cost: str
+    paidCost: str
+    unpaidCost: str
 
 
 class JobExecution(TypedDict):
@@ -250,6 +275,12 @@ class JobExecution(TypedDict):
     durationNano: int
     compileNano: int
     isStraggler: bool
+
+
+class TaskMove(TypedDict):
+    fromExecutor: str
+    toExecutor: str
+    reason: str
 
 
 class JobTaskRow(TypedDict):
@@ -264,6 +295,9 @@ class JobTaskRow(TypedDict):
     runNano: int | None
     isStraggler: bool
     isSuspect: bool
+    isUnpaid: bool
+    isOverBudget: bool
+    moves: list[TaskMove]
     executions: list[JobExecution]
     failureGroup: int | None
 
@@ -279,6 +313,9 @@ class Job(JobSummary):
     queued: int
     waiting: list[str]
     retried: int
+    moved: int
+    results: int
+    checkedResults: int
     extentNano: int
     medianNano: int | None
     stragglerNano: int | None

@@ -504,6 +504,14 @@ export interface FlameFrame extends TimedLine {
   offsetNanos: number;
 }
 
+export interface FuelCharge {
+  fuel: string;
+  /** `true` if the fuel limit is billed */
+  isLimit: boolean;
+  perGigafuel: string;
+  amount: string;
+}
+
 export interface Gap {
   service: string;
   kind: string;
@@ -666,6 +674,12 @@ export interface Job extends JobSummary {
   /** why tasks are queued, and which executors are compiling */
   waiting: string[];
   retried: number;
+  /** number of inputs that the node reassigned to another executor */
+  moved: number;
+  /** number of outputs whose tasks are in the trace */
+  results: number;
+  /** number of those that a spot check confirmed */
+  checkedResults: number;
   /** from the start of the first run to the end of the last */
   extentNano: number;
   medianNano: number | null;
@@ -698,6 +712,9 @@ export interface JobExecutor {
   stragglers: number;
   medianNano: number | null;
   cost: string;
+  /** the part of `cost` that executors have countersigned */
+  paidCost: string;
+  unpaidCost: string;
 }
 
 export interface JobList {
@@ -726,15 +743,20 @@ export interface JobSummary {
   completed: number | null;
   failed: number | null;
   suspectOutputs: number;
+  /** the sum of `paidCost` and `unpaidCost` */
   cost: string | null;
+  /** the part of `cost` that executors have countersigned */
+  paidCost: string | null;
+  unpaidCost: string;
   budget: string | null;
+  isBudgetExhausted: boolean;
 }
 
 export interface JobTaskRow {
   taskId: string;
   label: string;
   attempt: number;
-  state: "running" | "unfinished" | "cancelled" | "failed" | "completed" | "queued" | "unpaid" | "retried";
+  state: "running" | "unfinished" | "cancelled" | "failed" | "completed" | "queued" | "unpaid" | "retried" | "over_budget";
   error: TaskError | null;
   executor: string | null;
   price: string | null;
@@ -742,6 +764,10 @@ export interface JobTaskRow {
   runNano: number | null;
   isStraggler: boolean;
   isSuspect: boolean;
+  isUnpaid: boolean;
+  /** `true` if it used up the fuel that its share of the budget pays for */
+  isOverBudget: boolean;
+  moves: TaskMove[];
   executions: JobExecution[];
   /** index into the job's `failures` */
   failureGroup: number | null;
@@ -947,6 +973,16 @@ export interface Network {
   connections: PeerConnection[];
   duplicatedPeers: string[];
   disconnectedUnixNano: Record<string, string>;
+  /** the last sign of life of each peer that is no longer heard from */
+  silentSinceUnixNano: Record<string, string>;
+}
+
+export interface NetworkPayments {
+  peers: PeerAmounts[];
+  /** `true` if the figures are extrapolated from sampled spans */
+  estimated: boolean;
+  /** `true` if payments or their payees are missing */
+  partial: boolean;
 }
 
 export interface NotificationStatus {
@@ -1127,11 +1163,18 @@ export interface Peer {
   service: string | null;
 }
 
+export interface PeerAmounts extends Peer {
+  paid: string;
+  earned: string;
+}
+
 export interface PeerConnection {
   peers: [string, string];
   isOpen: boolean;
   sinceUnixNano: string | null;
   closedUnixNano: string | null;
+  /** the last report of a connection that is neither open nor known to be closed */
+  silentSinceUnixNano: string | null;
   closeReason: string | null;
   relay: string | null;
   failedChecks: number;
@@ -1160,6 +1203,14 @@ export interface Port {
   exposed: boolean;
   encrypted: boolean;
   protection: "none" | "token" | "certificate" | "bearertokenauth" | "basicauth";
+}
+
+export interface PriceParts {
+  base: string;
+  /** null if only the base price is charged */
+  fuel: FuelCharge | null;
+  /** the part of the sum that exceeds `max_total`, and is not charged */
+  aboveCap: string;
 }
 
 export interface ProgramPhase {
@@ -1539,6 +1590,8 @@ export interface SurroundingLogs {
 
 export interface Task extends TaskSummary, TaskTimeline {
   verdict: "verified" | "unpaid" | "no evidence" | "differs" | "conflicting" | "forged";
+  /** null for a free task, or if the requester did not record them */
+  priceParts: PriceParts | null;
   reasons: string[];
   figures: Figure[];
   receipt: Record<string, string> | null;
@@ -1561,6 +1614,13 @@ export interface TaskMessage extends Transmission {
   from: Peer | null;
 }
 
+export interface TaskMove {
+  fromExecutor: string;
+  toExecutor: string;
+  /** the error type of the execution that was replaced */
+  reason: string;
+}
+
 export interface TaskProgress {
   phase: string;
   /** why a queued task has no executor */
@@ -1579,7 +1639,7 @@ export interface TaskSummary {
   /** name of a job's input */
   label: string | null;
   program: string | null;
-  state: "running" | "unfinished" | "failed" | "cancelled" | "done" | "paid";
+  state: "running" | "unfinished" | "failed" | "over_budget" | "cancelled" | "done" | "paid";
   /** the current phase, or the one in which the task stopped */
   progress: TaskProgress | null;
   error: TaskError | null;
@@ -1616,6 +1676,7 @@ export interface TaskWarning {
 
 export interface TasksVerdict {
   judgement: "confirmed" | "contradicts" | "unchecked";
+  verdict: "verified" | "unpaid" | "no evidence" | "differs" | "conflicting" | "forged";
   text: string;
   taskId: string | null;
   reasons: string[];

@@ -29,6 +29,8 @@ class Connection:
         checks: The last successful health check, by checking peer.
         failures: Failed checks by either peer since the last success.
         lost: The peers that closed the connection or timed out, according to the other end.
+        reported_ns: The time of the latest span about the pair, by reporting peer.
+        silent_ns: The last of those, if it is not closed and too old to prove it open.
     """
 
     peers: tuple[str, str]
@@ -39,6 +41,8 @@ class Connection:
     checks: dict[str, "Check"] = field(default_factory=dict)
     failures: int = 0
     lost: set[str] = field(default_factory=set)
+    reported_ns: dict[str, int] = field(default_factory=dict)
+    silent_ns: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +134,8 @@ def disconnected_peers(connections: Iterable[Connection]) -> dict[str, int]:
     latest: dict[str, tuple[int, bool]] = {}
     for connection in connections:
         if connection.closed_ns is None:
-            connected.update(connection.peers)
+            if connection.silent_ns is None:
+                connected.update(connection.peers)
             continue
         for peer in connection.peers:
             close = connection.closed_ns, peer in connection.lost
@@ -146,6 +151,7 @@ def _connection(pair: tuple[str, str], stored_spans: list[StoredSpan]) -> Connec
     connection = Connection(pair)
     for stored in sorted(stored_spans, key=attrgetter("span.start_ns")):
         span, attributes = stored.span, dict(stored.span.attributes)
+        connection.reported_ns[emitter_id(stored) or ""] = span.start_ns
         uptime_s = attributes.get(attr.CONNECTION_STOOD_S)
         if isinstance(uptime_s, float | int):
             connection.since_ns = span.start_ns - round(uptime_s * NS_PER_S)

@@ -5,7 +5,9 @@ from dataclasses import asdict
 from typing import cast, final
 
 from zerostate.errors import TraceNotFoundError
+from zerostate.semconv import spans
 from zerostate.stack.store import Trace
+from zerostate.stack.task_network.job_spans import JobSpan
 from zerostate.stack.task_network.schemas import (
     ChannelSettlement,
     Figure,
@@ -15,6 +17,7 @@ from zerostate.stack.task_network.schemas import (
     TasksVerdict,
 )
 from zerostate.stack.task_network.tasks.convert import read_trace
+from zerostate.stack.task_network.tasks.price import price_parts
 from zerostate.stack.task_network.tasks.summary import summary_of
 from zerostate.stack.task_network.tasks.timeline import timeline_of
 from zerostate.verification.field_comparison import compare_fields, judgement_of
@@ -46,13 +49,20 @@ def task_summaries(
     newest = sorted(
         tasks.values(), key=lambda task: (_has_ended(task), -task.spans[0].start_ns)
     )[:limit]
-    return [
-        {
-            **summary_of(task, verify_task_traces(StoredTaskTraces(task)), now_ns),
-            "sharesTrace": bool(tasks),
-        }
-        for task in newest or [converted]
-    ], len(tasks) - len(newest)
+    is_orphaned = has_job_stopped(trace)
+    entries: list[ListedTask] = []
+    for task in newest or [converted]:
+        verdict = verify_task_traces(StoredTaskTraces(task))
+        summary = summary_of(task, verdict, now_ns, is_orphaned=is_orphaned)
+        entries.append({**summary, "sharesTrace": bool(tasks)})
+    return entries, len(tasks) - len(newest)
+
+
+def has_job_stopped(trace: Trace) -> bool:
+    """Return whether the trace has jobs, and none of them is running."""
+    runs = (row for row in trace.spans if row.span.name == spans.JOB_RUN.name)
+    states = {JobSpan.of(run).state for run in runs}
+    return bool(states) and "running" not in states
 
 
 def _has_ended(task: TaskTrace) -> bool:
@@ -84,14 +94,20 @@ def channel_of(task: TaskTrace) -> str | None:
     return next((value for values in claimed for value in values), None)
 
 
-def task_details(task: TaskTrace, settlements: Iterable[Trace], now_ns: int) -> Task:
+def task_details(
+    task: TaskTrace, settlements: Iterable[Trace], now_ns: int, *, is_orphaned: bool
+) -> Task:
     """Return the summary, timeline and verification result of a task."""
     verdict = verify_task_traces(
         StoredTaskTraces(task, tuple(map(read_trace, settlements)))
     )
+    proven = verdict.receipt
     return {
-        **summary_of(task, verdict, now_ns),
+        **summary_of(task, verdict, now_ns, is_orphaned=is_orphaned),
         "verdict": verdict.verdict,
+        "priceParts": price_parts(task, proven.receipt, proven.sha256)
+        if proven
+        else None,
         "reasons": verdict.reasons,
         "figures": [
             cast("Figure", asdict(figure)) for figure in compare_fields(verdict)
@@ -119,6 +135,7 @@ class TasksVerifier:
         verdict = self._tally.verdict((), None)
         return {
             "judgement": judgement_of(verdict),
+            "verdict": verdict.verdict,
             "text": f"{verdict.text} {verdict.tasks_text}",
             "reasons": verdict.reasons,
             "taskId": verdict.receipt.receipt.task_id if verdict.receipt else None,

@@ -7,6 +7,7 @@ from zerostate.evidence.receipt import OUTCOME_OK
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.semconv.model import SpanSpec
+from zerostate.stack.task_network.job_spans import is_over_budget
 from zerostate.stack.task_network.schemas import Peer, TaskError, TaskState, TaskSummary
 from zerostate.stack.task_network.tasks.progress import progress_of
 from zerostate.trace_analysis.error_groups.program_errors import message_lines
@@ -23,8 +24,10 @@ IDLE_TIMEOUT_NS: Final = 900 * NS_PER_S
 """Inactivity after which a task is unfinished; exceeds the ten-minute execution limit."""
 
 
-def summary_of(trace: Trace, verdict: TraceVerdict, now_ns: int) -> TaskSummary:
-    """Return the fields shown in the task list."""
+def summary_of(
+    trace: Trace, verdict: TraceVerdict, now_ns: int, *, is_orphaned: bool
+) -> TaskSummary:
+    """Return the fields shown in the task list. `is_orphaned` is whether its job has stopped."""
     root = last_run(trace)
     start_ns = (
         first(trace, spans.TASK_RUN) or min(trace.spans, key=lambda span: span.start_ns)
@@ -36,6 +39,8 @@ def summary_of(trace: Trace, verdict: TraceVerdict, now_ns: int) -> TaskSummary:
     if requester is None and receipt is not None:
         requester = receipt.requester
     state = _state(trace, root, verdict, now_ns)
+    if root is None and is_orphaned:
+        state = "unfinished"
     is_open = root is not None and not is_finished(root)
     elapsed_ns = str(root.start_ns + root.duration_ns - start_ns) if root else None
     progress = None
@@ -53,7 +58,9 @@ def summary_of(trace: Trace, verdict: TraceVerdict, now_ns: int) -> TaskSummary:
         ),
         "state": state,
         "progress": progress,
-        "error": None if state == "paid" else _error(trace, root, services),
+        "error": None
+        if state in {"paid", "over_budget"}
+        else _error(trace, root, services),
         "startTimeUnixNano": str(start_ns),
         "durationNano": elapsed_ns if not is_open else None,
         "elapsedNano": elapsed_ns if is_open else None,
@@ -136,7 +143,7 @@ def _state(
     if root.attributes.get(attr.CANCELLED) is True:
         return "cancelled"
     if root.status == "ERROR" and not _is_unpaid_output(trace, root):
-        return "failed"
+        return "over_budget" if is_over_budget(root.attributes) else "failed"
     return "paid" if verdict.payment else "done"
 
 

@@ -347,3 +347,103 @@ def test_executor_is_disconnected_if_lost_by_the_requester_after_its_last_task(s
     executors = stack.client.get(JOB).json()["executors"]
 
     assert [e["peerId"] for e in executors if e.get("isDisconnected")] == ["id-bob"]
+
+
+def with_attributes(row, *attributes):
+    return replace(row, attributes=(*row.attributes, *attributes))
+
+
+def test_only_an_execution_after_a_lost_one_is_a_move(stack):
+    run, lost = task(10, "moved", "bob", error=True)
+    attributes = ((attr.TASK_ID, "task-10"), (attr.PEER_ID, "carl"))
+    again = span(1, 300, "task.result", attributes=attributes, start_ms=3000)
+    attributes = ((attr.TASK_ID, "task-11"), (attr.PEER_ID, "carl"))
+    backup = span(1, 301, "task.result", attributes=attributes, start_ms=2050)
+    lost = with_attributes(lost, (attr.ERROR_TYPE, "peer_lost"))
+    stack.export(of_peer("alice", run, lost, again, *task(11, "b", "bob"), backup))
+
+    job = stack.client.get(JOB).json()
+
+    move = {"fromExecutor": "bob", "toExecutor": "carl", "reason": "peer_lost"}
+    assert (job["moved"], fields(job["tasks"], "moves")) == (1, [([move],), ([],)])
+
+
+@pytest.mark.parametrize("has_output", [True, False])
+def test_list_and_page_exclude_a_price_from_the_paid_cost_until_it_is_paid(
+    stack, has_output
+):
+    run, result = task(10, "a", "bob")
+    failed = task(10, "a", "bob", error=True)[0].status
+    result = result if has_output else replace(result, status=failed)
+    rows = replace(run, status=failed), result, *task(11, "b", "bob")
+    stack.export(of_peer("alice", job_run(cost=14), *rows))
+
+    def costs():
+        job = stack.client.get(JOB).json()
+        listed = stack.client.get("/api/zs/jobs").json()["jobs"]
+        entries = job, *listed, *job["executors"]
+        return fields(entries, "cost", "paidCost", "unpaidCost")
+
+    assert costs() == [("14", "7", "7")] * 3
+    flow = span(1, 50, "payment.flow", parent=10, attributes=result.attributes)
+    stack.export(of_peer("alice", flow))
+    assert costs() == [("14", "14", "0")] * 3
+
+
+def test_only_a_fuel_limit_from_the_budget_makes_a_task_over_budget(stack):
+    for number, is_limited in ((10, True), (11, False)):
+        run, result = task(number, str(number), "bob", error=True)
+        attributes = (
+            *run.attributes[:-1],
+            (attr.ERROR_TYPE, "out_of_fuel"),
+            (attr.TASK_IS_BUDGET_LIMITED, is_limited),
+        )
+        stack.export(of_peer("alice", replace(run, attributes=attributes), result))
+
+    tasks = stack.client.get(JOB).json()["tasks"]
+
+    assert fields(tasks, "state") == [("over_budget",), ("failed",)]
+    for entry in tasks:
+        found = stack.tasks(state=entry["state"])["tasks"]
+        assert fields(found, "taskId") == [(entry["taskId"],)]
+
+
+def test_only_the_requester_can_confirm_a_result(stack):
+    stack.export(of_peer("alice", *task(10, "a", "bob"), *task(11, "b", "bob")))
+    for number, name in ((10, "alice"), (11, "carl")):
+        verdict = ((attr.TASK_ID, f"task-{number}"), (attr.RERUN_VERDICT, "confirmed"))
+        rerun = span(1, number + 300, "task.rerun", attributes=verdict)
+        stack.export(of_peer(name, rerun))
+
+    job = stack.client.get(JOB).json()
+
+    assert (job["checkedResults"], job["results"]) == (1, 2)
+
+
+def test_task_without_its_root_span_stops_with_its_job(stack):
+    stack.export(of_peer("alice", *task(10, "a", "bob"), task(11, "b", "bob")[1]))
+    stack.beat(of_peer("alice", job_run()))
+    assert stack.task(task="task-11").json()["state"] == "running"
+
+    stack.clock.advance(16)
+
+    assert stack.task(task="task-11").json()["state"] == "unfinished"
+    assert fields(stack.tasks()["tasks"], "state") == [("unfinished",), ("done",)]
+
+
+def test_filter_finds_the_running_tasks_of_a_job(stack):
+    stack.export(of_peer("alice", *task(10, "a", "bob")))
+    stack.beat(of_peer("alice", job_run(), *task(11, "b", "bob")))
+
+    found = stack.tasks(state="running")["tasks"]
+
+    assert fields(found, "label", "sharesTrace") == [("b", True)]
+    assert stack.tasks(state="running", excludeJobs="true")["tasks"] == []
+    assert fields(stack.tasks(text="ALICE")["tasks"], "label") == [("b",), ("a",)]
+
+
+def test_unknown_state_is_rejected(stack):
+    response = stack.client.get("/api/zs/tasks", params={"state": "lost"})
+
+    assert response.status_code == 400
+    assert "must be one of running" in response.text

@@ -3,9 +3,11 @@
 from kit.stack.peers import MESSAGE, check, close, compared, deliver, peer, publish
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, trace_id
 from kit.stack.temp_store import query_client
+from unit.stack.api.native.test_running_tasks import Stack
 from zerostate.semconv import attributes as attr
 
 RANGE = f"start={T0_NS - 60_000 * MS_NS}&end={T0_NS + 60_000 * MS_NS}"
+HOUR_MS = 3_600_000
 
 
 def get(path, *groups):
@@ -128,6 +130,7 @@ def test_spans_without_peer_id_are_ignored():
         "connections": [],
         "duplicatedPeers": [],
         "disconnectedUnixNano": {},
+        "silentSinceUnixNano": {},
     }
 
 
@@ -177,3 +180,36 @@ def test_returned_spans_cannot_name_or_disconnect_another_peer():
 
     assert [item["service"] for item in body["peers"]] == ["bob", None]
     assert body["disconnectedUnixNano"] == {}
+
+
+def network_after(seconds, *groups):
+    """Return the network in a range that ends `seconds` after the last hour began."""
+    end_ns = T0_NS + (seconds - 3_600) * 1_000 * MS_NS
+    path = f"/api/zs/network?start={T0_NS - 7_200_000 * MS_NS}&end={end_ns}"
+    stack = Stack()
+    stack.export(*groups)
+    return stack.client.get(path).json()
+
+
+def test_connection_is_not_heard_from_once_its_only_reporter_is_silent():
+    spans = check(1, "bob", start_ms=-HOUR_MS), span(2, 1, start_ms=20_000 - HOUR_MS)
+    checked, last = (str(each.start_ns) for each in spans)
+
+    assert network_after(169, peer("alice", *spans))["connections"][0]["isOpen"]
+    body = network_after(171, peer("alice", *spans))
+
+    (connection,) = body["connections"]
+    assert (connection["isOpen"], connection["silentSinceUnixNano"]) == (False, checked)
+    assert body["silentSinceUnixNano"] == {"id-alice": last, "id-bob": checked}
+
+
+def test_connection_that_a_restarted_peer_no_longer_checks_is_not_heard_from():
+    spans = (
+        check(1, "bob", start_ms=-HOUR_MS),
+        check(2, "carol", start_ms=600_000 - HOUR_MS),
+    )
+
+    body = network_after(601, peer("alice", *spans))
+
+    assert [each["isOpen"] for each in body["connections"]] == [False, True]
+    assert list(body["silentSinceUnixNano"]) == ["id-bob"]

@@ -13,6 +13,7 @@ from zerostate.clock import Clock
 from zerostate.errors import TraceNotFoundError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
+from zerostate.stack.api.native.task_network.conditions import in_traces, of_tasks
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
@@ -21,6 +22,7 @@ from zerostate.stack.running.readers import decode_rows
 from zerostate.stack.running.table import SpanReport
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
 from zerostate.stack.store.context.result_memory import attempt
+from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.task_network.job_spans import PAYMENT_NAMES, PHASES, JobSpan
 from zerostate.stack.task_network.jobs import (
     job_details,
@@ -33,8 +35,8 @@ from zerostate.stack.task_network.network.connections import (
     emitter_id,
 )
 from zerostate.stack.task_network.schemas import Job, JobList
-from zerostate.stack.traceql.parser import parse
-from zerostate.stack.traceql.syntax import SpansetExpression
+from zerostate.stack.traceql.parser import condition_of, parse
+from zerostate.stack.traceql.syntax import Filter, SpansetExpression
 
 MAX_RUNS: Final = 100
 """Maximum number of finished ``job.run`` spans in the list, newest first."""
@@ -44,9 +46,6 @@ MAX_SPANS: Final = 100_000
 
 PAGE_SPANS: Final = 20_000
 
-MAX_LISTED_IDS: Final = 20
-"""Number of task ids up to which a query lists them, instead of reading all tasks."""
-
 MIN_PHASE: Final = "50ms"
 """Duration below which a compilation or transfer counts as execution."""
 
@@ -55,6 +54,12 @@ MAX_NAMED_EXECUTORS: Final = 100
 
 MAX_CLOSES: Final = 1_000
 """Maximum number of connection closes read for one job, newest first; ten per executor."""
+
+_MAY_BE_UNPAID: Final = condition_of(
+    f'name = "{spans.TASK_RUN.name}" && span.{attr.TASK_PRICE} > 0 && (status = error'
+    f" || span.{attr.CANCELLED} = true || span.{attr.JOB_ID} = nil)"
+)
+"""The tasks whose own span does not show them as paid; see `JobTask.unpaid`."""
 
 _NAMES: Final = (
     spans.JOB_RUN.name,
@@ -82,7 +87,22 @@ class JobsApi:
             request.query_params, self._clock.wall_ns()
         )
         runs, is_partial = await job_runs(self._reader, self._running, start_ns, end_ns)
-        return json_response(JobList(jobs=job_summaries(runs), partial=is_partial))
+        rows, is_cut = await self._doubtful_tasks(runs) if runs else ([], False)
+        jobs = await asyncio.to_thread(job_summaries, runs, rows)
+        return json_response(JobList(jobs=jobs, partial=is_partial or is_cut))
+
+    async def _doubtful_tasks(
+        self, runs: Sequence[JobSpan]
+    ) -> tuple[list[JobSpan], bool]:
+        """Return the ``task.run`` and payment spans of the jobs' tasks that may be unpaid."""
+        trace_ids = {run.trace_id for run in runs}
+        condition = all_of(_MAY_BE_UNPAID, in_traces(trace_ids))
+        query = TraceQuery(traceql=Filter(condition), limit=MAX_SPANS)
+        found, is_partial = await _find(self._reader, query, (), (), 0)
+        task_ids = [row.text(attr.TASK_ID) for row in found]
+        names = spans.TASK_RUN.name, *PAYMENT_NAMES
+        rows, is_cut = await self._of_tasks(trace_ids, task_ids, names)
+        return rows, is_partial or is_cut
 
     async def _job(self, request: Request) -> Response:
         live = live_reader(self._reader, self._running)
@@ -122,8 +142,8 @@ class JobsApi:
         context = job_id, self._clock.wall_ns(), services, programs
         job = await asyncio.to_thread(job_details, rows, *context)
         tasks = job["tasks"] if job else []
-        if unpaid := [task["taskId"] for task in tasks if task["state"] == "unpaid"]:
-            payments, is_cut = await self._payments(trace_id, unpaid)
+        if unpaid := [task["taskId"] for task in tasks if task["isUnpaid"]]:
+            payments, is_cut = await self._of_tasks([trace_id], unpaid, PAYMENT_NAMES)
             rows, is_partial = rows + payments, is_partial or is_cut
             job = await asyncio.to_thread(job_details, rows, *context)
         return None if job is None else job | {"partial": is_partial}
@@ -137,15 +157,16 @@ class JobsApi:
         query = _in_trace(trace_id, f"{phases} || {_named(names)}")
         return await _find(self._reader, query, (), (), 0)
 
-    async def _payments(
-        self, trace_id: bytes, task_ids: Sequence[str]
+    async def _of_tasks(
+        self, trace_ids: Iterable[bytes], task_ids: Sequence[str], names: Sequence[str]
     ) -> tuple[list[JobSpan], bool]:
-        """Return the payment spans of tasks whose own spans do not show them as paid."""
-        condition = f"({_named(PAYMENT_NAMES)})"
-        is_plain = all(task_id.replace("-", "").isalnum() for task_id in task_ids)
-        if is_plain and len(task_ids) <= MAX_LISTED_IDS:
-            condition += f' && span.{attr.TASK_ID} =~ "{"|".join(task_ids)}"'
-        return await _find(self._reader, _in_trace(trace_id, condition), (), (), 0)
+        """Return the spans of some tasks that have one of `names`."""
+        if not task_ids:
+            return [], False
+        named = condition_of(_named(names))
+        condition = all_of(named, in_traces(trace_ids), of_tasks(task_ids))
+        query = TraceQuery(traceql=Filter(condition), limit=MAX_SPANS)
+        return await _find(self._reader, query, (), (), 0)
 
     async def _services(
         self, trace_id: bytes, rows: Sequence[JobSpan]

@@ -1,4 +1,4 @@
-"""Peer network endpoints: topology and gossip propagation."""
+"""Peer network endpoints: topology, payments and gossip propagation."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -20,11 +20,15 @@ from zerostate.stack.api.native.task_network.network_schemas import (
     GossipSpread,
     HealthCheck,
     Network,
+    NetworkPayments,
+    PeerAmounts,
     PeerConnection,
 )
 from zerostate.stack.api.responses import build_in_thread, json_response, v3_errors
 from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
+from zerostate.stack.store.capabilities.analysis import SpanRange
+from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.task_network.network.clocks import ClockOffset, ClockOffsetGraph
 from zerostate.stack.task_network.network.connections import (
     SPAN_NAMES,
@@ -44,6 +48,13 @@ from zerostate.stack.task_network.network.gossip_propagation import (
     arrivals_of,
     reached_after_ns,
 )
+from zerostate.stack.task_network.network.payments import payment_totals
+from zerostate.stack.task_network.network.silence import (
+    last_reports,
+    mark_silent,
+    quiet_peers,
+    silent_peers,
+)
 from zerostate.stack.task_network.schemas import Peer
 from zerostate.stack.traceql.syntax import Attribute, Filter, InSet, Scope
 from zerostate.stack.traceql.tags import TagCondition
@@ -59,7 +70,7 @@ MAX_MESSAGES: Final = 100
 """Maximum messages listed, newest first."""
 
 MAX_NAME_QUERIES: Final = 8
-"""Maximum searches for the names of peers; any that remain are shown by id."""
+"""Maximum searches for the peers' names, or latest spans; unnamed ones are shown by id."""
 
 SPANS_PER_QUERY: Final = 500
 
@@ -78,6 +89,7 @@ class NetworkApi:
     def routes(self) -> list[BaseRoute]:
         endpoints = {
             "/api/zs/network": self._network,
+            "/api/zs/network/payments": self._payments,
             "/api/zs/network/messages": self._messages,
             "/api/zs/network/messages/{message_id}": self._spread,
         }
@@ -89,6 +101,12 @@ class NetworkApi:
             span for name in SPAN_NAMES for span in await self._spans(name, times)
         ]
         connections = await build_in_thread(partial(connections_of, stored_spans))
+        # A range in the past shows the network as it was at its end.
+        now_ns = min(times[1], self._clock.wall_ns())
+        heard_ns = await self._last_heard(last_reports(connections), now_ns)
+        mark_silent(connections, heard_ns, now_ns)
+        lost = disconnected_peers(connections)
+        silent = silent_peers(connections, heard_ns, now_ns)
         peers = sorted(
             {peer for connection in connections for peer in connection.peers}
             | {connection.relay for connection in connections if connection.relay}
@@ -102,10 +120,55 @@ class NetworkApi:
                 peers=[_peer(peer, names) for peer in peers],
                 connections=[_connection(connection) for connection in connections],
                 duplicatedPeers=duplicated,
-                disconnectedUnixNano={
+                disconnectedUnixNano={peer: str(at_ns) for peer, at_ns in lost.items()},
+                silentSinceUnixNano={
                     peer: str(at_ns)
-                    for peer, at_ns in disconnected_peers(connections).items()
+                    for peer, at_ns in silent.items()
+                    if peer not in lost
                 },
+            )
+        )
+
+    async def _last_heard(
+        self, reported_ns: Mapping[str, int], now_ns: int
+    ) -> dict[str, int]:
+        """Return `reported_ns`, with the time of any later span of the quiet peers."""
+        heard_ns = dict(reported_ns)
+        quiet = quiet_peers(heard_ns, now_ns)
+        for _ in range(MAX_NAME_QUERIES):
+            if not quiet:
+                break
+            own = InSet(_EMITTER, frozenset(quiet))
+            later = SpanRange(own, min(heard_ns[peer] for peer in quiet), now_ns)
+            page = await self._reader.find_spans(later.query(SPANS_PER_QUERY))
+            for stored in page.spans:
+                if (peer := emitter_id(stored)) in quiet:
+                    heard_ns[peer] = max(heard_ns[peer], stored.span.start_ns)
+                    quiet.remove(peer)
+            if len(page.spans) < SPANS_PER_QUERY:
+                break
+        return heard_ns
+
+    async def _payments(self, request: Request) -> Response:
+        times = inclusive_range_ns(request.query_params, self._clock.wall_ns())
+        totals = await payment_totals(adapt_reader(self._reader).analysis, *times)
+        peers = [peer for peer, _ in (totals.paid + totals.earned).most_common()]
+        names = await self._names(peers, times)
+        if names.keys() < set(peers):
+            # An executor that shares no spans is named by those who have checked it.
+            checks = await self._spans(spans.P2P_HEALTH_CHECK.name, times)
+            names = await build_in_thread(partial(roster_names, checks)) | names
+        amounts = [
+            PeerAmounts(
+                **_peer(peer, names),
+                paid=str(totals.paid[peer]),
+                earned=str(totals.earned[peer]),
+            )
+            for peer in peers
+        ]
+        return json_response(
+            NetworkPayments(
+                peers=amounts, estimated=totals.is_estimated, partial=totals.is_partial
             )
         )
 
@@ -176,7 +239,8 @@ class NetworkApi:
 def _connection(connection: Connection) -> PeerConnection:
     return {
         "peers": connection.peers,
-        "isOpen": connection.closed_ns is None,
+        "isOpen": connection.closed_ns is None and connection.silent_ns is None,
+        "silentSinceUnixNano": _optional_str(connection.silent_ns),
         "sinceUnixNano": _optional_str(connection.since_ns),
         "closedUnixNano": _optional_str(connection.closed_ns),
         "closeReason": connection.close_reason,

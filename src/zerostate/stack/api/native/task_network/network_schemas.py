@@ -25,6 +25,7 @@ class PeerConnection(TypedDict):
     isOpen: bool
     sinceUnixNano: str | None
     closedUnixNano: str | None
+    silentSinceUnixNano: str | None
     closeReason: str | None
     relay: str | None
     failedChecks: int
@@ -36,6 +37,18 @@ class Network(TypedDict):
     connections: list[PeerConnection]
     duplicatedPeers: list[str]
     disconnectedUnixNano: dict[str, str]
+    silentSinceUnixNano: dict[str, str]
+
+
+class PeerAmounts(Peer):
+    paid: str
+    earned: str
+
+
+class NetworkPayments(TypedDict):
+    peers: list[PeerAmounts]
+    estimated: bool
+    partial: bool
 
 
 class GossipMessage(TypedDict):

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import islice
 from typing import Final, final
 
@@ -16,6 +17,12 @@ from zerostate.semconv import spans
 from zerostate.stack.api.jaeger.otlp_json import traces_to_otlp
 from zerostate.stack.api.native.task_network.jobs import job_runs, spanset
 from zerostate.stack.api.native.task_network.network_schemas import TaskList
+from zerostate.stack.api.native.task_network.task_search import (
+    Matches,
+    TaskFilter,
+    find_finished,
+    summarise,
+)
 from zerostate.stack.api.native.task_network.task_spans import (
     BUCKETS,
     load_tasks,
@@ -34,6 +41,9 @@ from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import Reader, Trace, TraceQuery
+from zerostate.stack.store.model.records import END_OF_TIME_NS
+from zerostate.stack.store.reader_adapter import adapt_reader
+from zerostate.stack.task_network.schemas import ListedTask
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE
 
@@ -86,9 +96,7 @@ class TasksApi:
         limit = DEFAULT_TASKS if param is None else parse_int(*param, 1, MAX_TASKS)
         excluded = set[bytes]()
         if (param := get_param(params, "excludeJobs")) and parse_bool(*param):
-            running = self._running or RunningSpans(self._clock)
-            runs, _ = await job_runs(self._reader, running, start_ns, end_ns)
-            excluded = {run.trace_id for run in runs}
+            excluded = await self._job_traces(start_ns, end_ns)
         pattern = "|".join(trace_id.hex() for trace_id in excluded)
         query = TraceQuery(
             traceql=spanset(
@@ -102,6 +110,8 @@ class TasksApi:
             limit=limit,
             after=parse_page_token(get_param(params, "pageToken")),
         )
+        if wanted := TaskFilter.of(params):
+            return json_response(await self._search(wanted, query, excluded))
         page = await self._reader.find_page(query)
         after = None
         if len(page.traces) == limit:
@@ -136,6 +146,53 @@ class TasksApi:
             return json_response(TaskList(tasks=rows, omittedTasks=omitted, **fields))
 
         return await build_in_thread(build)
+
+    async def _job_traces(self, start_ns: int, end_ns: int) -> set[bytes]:
+        running = self._running or RunningSpans(self._clock)
+        runs, _ = await job_runs(self._reader, running, start_ns, end_ns)
+        return {run.trace_id for run in runs}
+
+    async def _search(
+        self, wanted: TaskFilter, query: TraceQuery, excluded: set[bytes]
+    ) -> TaskList:
+        reader, now_ns = adapt_reader(self._reader), self._clock.wall_ns()
+        matches = Matches()
+        if wanted.admits_finished:
+            matches = await find_finished(reader, wanted, query, now_ns)
+        tasks = list(matches.tasks.values())
+        if wanted.admits_unfinished:
+            # The time that this page covers.
+            start_ns = matches.after[0] if matches.after else query.start_min_ns
+            end_ns = query.after[0] if query.after else query.start_max_ns
+            unfinished = await self._unfinished_tasks(excluded, start_ns, end_ns)
+            tasks += filter(wanted.matches, unfinished)
+        tasks.sort(key=lambda task: -int(task["startTimeUnixNano"]))
+        fields = page_fields(matches.after, is_partial=matches.is_partial)
+        return TaskList(tasks=tasks, omittedTasks=0, **fields)
+
+    async def _unfinished_tasks(
+        self, excluded: set[bytes], start_ns: int, end_ns: int
+    ) -> list[ListedTask]:
+        """Return the running and unfinished tasks of a range, also those of jobs."""
+        jobs = await self._job_traces(start_ns, end_ns)
+        traces = await self._unfinished(jobs, start_ns, end_ns)
+        # A job's trace may be large, and only its open spans concern these tasks.
+        for trace_id in jobs - excluded:
+            entries = self._running.of_trace(trace_id) if self._running else ()
+            if span_ids := [entry.key[1] for entry in entries]:
+                rows = await adapt_reader(self._reader).trace_part(
+                    trace_id, span_ids, (0, END_OF_TIME_NS)
+                )
+                ordered = sorted(rows, key=lambda row: row.span.start_ns)
+                traces.append(Trace(trace_id, tuple(ordered)))
+        summaries = await asyncio.to_thread(summarise, traces, self._clock.wall_ns())
+        return [
+            task | {"sharesTrace": task["sharesTrace"] or task["jobId"] is not None}
+            for task in summaries.values()
+            if task["state"] in {"running", "unfinished"}
+            and (task["taskId"] or bytes.fromhex(task["traceId"]) not in jobs)
+            and start_ns <= int(task["startTimeUnixNano"]) <= end_ns
+        ]
 
     async def _with_running(self, traces: Iterable[Trace]) -> list[Trace]:
         """Add unfinished spans, which searches omit, to the traces that have any."""
@@ -244,6 +301,7 @@ class TasksApi:
             raise TraceNotFoundError("trace contains no task spans")
         from zerostate.stack.task_network.tasks.serialise import (  # noqa: PLC0415  # lazy: see its package
             channel_of,
+            has_job_stopped,
             select_task,
             task_details,
         )
@@ -261,9 +319,10 @@ class TasksApi:
                 )
             )
             settlements = page.traces
+        details = partial(task_details, is_orphaned=has_job_stopped(trace))
         now_ns = self._clock.wall_ns()
         return await build_in_thread(
-            lambda: json_response(task_details(task, settlements, now_ns))
+            lambda: json_response(details(task, settlements, now_ns))
         )
 
 
