@@ -11,6 +11,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 from kit.export.receiver import Receiver
 from kit.node.task_world import TASKS
 from kit.processes.nodes import RUN, ready_line, running, zerostate
+from zerostate.cli import entry_point
 from zerostate.cli.node.client import call_node
 from zerostate.cli.output import run_async
 
@@ -37,7 +38,7 @@ class JobNetwork:
         self.executors = {name: ready_line(p) for name, p in self.processes.items()}
         self.start_requester()
 
-    def _launch(self, name, **settings):
+    def _launch(self, name, main=entry_point, **settings):
         config = {
             "service_name": name,
             "data_dir": name,
@@ -45,25 +46,27 @@ class JobNetwork:
         }
         config |= self._settings | settings
         (self.directory / f"{name}.json").write_text(json.dumps(config))
-        process = running(*RUN, f"{name}.json", "--json", cwd=self.directory)
+        process = running(*RUN, f"{name}.json", "--json", cwd=self.directory, main=main)
         self.processes[name] = self._stack.enter_context(process)
 
-    def start_requester(self):
+    def start_requester(self, main=entry_point):
         alive = [name for name in self.executors if self.processes[name].poll() is None]
         self._launch(
-            "alice", bootstrap=[self.executors[n]["addresses"][0] for n in alive]
+            "alice", main, bootstrap=[self.executors[n]["addresses"][0] for n in alive]
         )
         ready_line(self.processes["alice"])
         for name in alive:
             self.call("alice", "connect", address=self.executors[name]["addresses"][0])
 
-    def restart(self, name):
+    def restart(self, name, main=entry_point):
         """Start a peer again. An executor keeps its address, which alice redials."""
         if name == "alice":
-            self.start_requester()
+            self.start_requester(main)
             return
         listen = [self.executors[name]["addresses"][0].partition("/p2p/")[0]]
-        self._launch(name, capabilities=["wasm"], workers=WORKERS[name], listen=listen)
+        self._launch(
+            name, main, capabilities=["wasm"], workers=WORKERS[name], listen=listen
+        )
         ready_line(self.processes[name])
 
     def call(self, name, method, **params):

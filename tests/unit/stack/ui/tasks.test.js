@@ -4,7 +4,6 @@ import assert from "node:assert/strict";
 import test from "node:test";
 
 import { shortPeer } from "./static/base/peers.js";
-import { matches } from "./static/tasks/filter.js";
 import { figureLabel, figureValue, messageNamesType, splitFigures } from "./static/tasks/labels.js";
 
 test("figureValue adds units and leaves non-numeric values unchanged", () => {
@@ -34,28 +33,8 @@ test("splitFigures orders main fields and never collapses contradicted ones", ()
   );
 });
 
-test("matches filters tasks by state, verdict and text", () => {
-  const peer = {
-    peerId: "12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5",
-    service: "fast-one",
-  };
-  const task = {
-    state: "failed",
-    judgement: "confirmed",
-    program: "sha256",
-    traceId: "ab12",
-    taskId: null,
-    error: { type: "trap" },
-    executor: peer,
-    requester: null,
-  };
-  const accepts = (more) => matches(task, { state: "", verdict: "", q: "", ...more });
-  for (const q of ["", "SHA", "ab1", "trap", "Fast", "timQ5"]) assert.ok(accepts({ q }), q);
-  assert.ok(!accepts({ q: "slow" }));
-  assert.ok(accepts({ state: "failed", verdict: "confirmed" }));
-  assert.ok(!accepts({ state: "paid" }));
-  assert.ok(!accepts({ verdict: "contradicts" }));
-  assert.equal(shortPeer(peer.peerId), "…MtimQ5");
+test("shortPeer keeps the end of an ID", () => {
+  assert.equal(shortPeer("12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5"), "…MtimQ5");
 });
 
 test("messageNamesType matches complete words", () => {

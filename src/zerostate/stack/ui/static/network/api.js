@@ -1,7 +1,7 @@
 // @ts-check
-// Client for `/api/zs/network`: peer connections and gossip propagation.
+// Client for `/api/zs/network`: peer connections, payments and gossip propagation.
 
-/** @import { GossipMessage, GossipSpread, Network } from "../../responses.js" */
+/** @import { GossipMessage, GossipSpread, Network, NetworkPayments } from "../../responses.js" */
 import { getJson } from "../base/api.js";
 
 /**
@@ -11,6 +11,15 @@ import { getJson } from "../base/api.js";
  */
 export function getNetwork(range, signal) {
   return getJson(`/api/zs/network?${range}`, signal);
+}
+
+/**
+ * @param {URLSearchParams} range
+ * @param {AbortSignal} signal
+ * @returns {Promise<NetworkPayments>}
+ */
+export function getPayments(range, signal) {
+  return getJson(`/api/zs/network/payments?${range}`, signal);
 }
 
 /**

@@ -21,7 +21,8 @@ const CROSS = "m-3.5 -3.5l7 7m0 -7l-7 7";
  * @param {Network} topology
  * @param {string | null} chosen The peer whose connections are highlighted.
  */
-export function graph(page, { peers, connections, disconnectedUnixNano }, chosen) {
+export function graph(page, topology, chosen) {
+  const { peers, connections } = topology;
   if (peers.length > MAX_DRAWN)
     return h(
       "p",
@@ -33,9 +34,7 @@ export function graph(page, { peers, connections, disconnectedUnixNano }, chosen
     connections,
   );
   const lines = connections.flatMap((connection) => line(connection, at, chosen));
-  const nodes = peers.map((peer) =>
-    node(page, peer, at, chosen, Object.hasOwn(disconnectedUnixNano, peer.peerId)),
-  );
+  const nodes = peers.map((peer) => node(page, peer, at, chosen, topology));
   return h(
     "div",
     { class: "network-graph" },
@@ -48,7 +47,7 @@ export function graph(page, { peers, connections, disconnectedUnixNano }, chosen
     h(
       "p",
       { class: "hint" },
-      "Solid: direct. Dashed: relayed. Faded: closed. Select a peer to filter its connections.",
+      "Solid: direct. Dashed: relayed. Faded: closed, or not heard from. Select a peer to filter its connections.",
     ),
   );
 }
@@ -94,9 +93,12 @@ function controlPoint(relay, from, to) {
  * @param {Peer} peer
  * @param {ReturnType<typeof ringLayout>} at
  * @param {string | null} chosen
- * @param {boolean} isDisconnected
+ * @param {Network} topology
  */
-function node(page, peer, at, chosen, isDisconnected) {
+function node(page, peer, at, chosen, { disconnectedUnixNano, silentSinceUnixNano }) {
+  const isDisconnected = Object.hasOwn(disconnectedUnixNano, peer.peerId);
+  const isSilent = Object.hasOwn(silentSinceUnixNano, peer.peerId);
+  const state = (isDisconnected && ", disconnected") || (isSilent && ", not heard from") || "";
   const place = at.get(peer.peerId) ?? { x: 0, y: 0, anchor: "middle" };
   const isChosen = peer.peerId === chosen;
   const url = new URL(page.url);
@@ -111,8 +113,8 @@ function node(page, peer, at, chosen, isDisconnected) {
     {
       href: routePath(url) + url.search,
       "data-nav": true,
-      "aria-label": `${name} ${shortPeer(peer.peerId)}${isDisconnected ? ", disconnected" : ""}`,
-      class: isDisconnected && "disconnected",
+      "aria-label": `${name} ${shortPeer(peer.peerId)}${state}`,
+      class: isDisconnected ? "disconnected" : isSilent && "silent",
       "aria-current": isChosen && "true",
     },
     svg("circle", { cx: place.x, cy: place.y, r: 8 }),

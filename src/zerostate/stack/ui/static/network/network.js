@@ -1,5 +1,5 @@
 // @ts-check
-// Network view: peer connections and gossip propagation.
+// Network view: peer connections, payments and gossip propagation.
 
 /** @import { HealthCheck, Network, PeerConnection } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
@@ -10,11 +10,27 @@ import { asyncSection, setTitle } from "../base/page.js";
 import { peerName } from "../base/peers.js";
 import { routePath } from "../base/prefix.js";
 import { rangePicker, readRange } from "../base/timerange.js";
-import { getNetwork } from "./api.js";
+import { getNetwork, getPayments } from "./api.js";
 import { gossipCard } from "./gossip.js";
 import { graph } from "./graph.js";
+import { paymentsCard } from "./payments.js";
 
 const COLUMNS = ["Peers", "State", "Route", "RTT", "Clock skew", "Connected", "Last health check"];
+
+const ABSENCES = {
+  disconnected: {
+    testId: "disconnected",
+    label: "Disconnected",
+    mark: "error",
+    when: (/** @type {bigint} */ atNs) => ago(atNs, Date.now()),
+  },
+  silent: { testId: "silent", label: "Not heard from", mark: "warn", when: since },
+};
+
+/** @param {bigint} atNs */
+function since(atNs) {
+  return `since ${dateTime(atNs).replace(/\.\d+/, "")}`;
+}
 
 /** @param {Page} page */
 export function show(page) {
@@ -34,6 +50,12 @@ export function show(page) {
         topology.connections.length ? graphCard(page, topology) : empty(),
       ]),
       gossipCard(page, times),
+    ),
+    asyncSection(
+      page,
+      getPayments(times, page.signal),
+      (payments) => (payments.peers.length || payments.partial ? [paymentsCard(payments)] : []),
+      "network-table",
     ),
     // The graph card above already reports a failure.
     asyncSection(
@@ -72,10 +94,14 @@ function empty() {
  * @param {Network} topology
  */
 function graphCard(page, topology) {
-  const { peers, connections, duplicatedPeers, disconnectedUnixNano } = topology;
-  const disconnected = new Map(Object.entries(disconnectedUnixNano));
+  const { peers, connections, duplicatedPeers } = topology;
   const open = connections.filter(({ isOpen }) => isOpen).length;
-  const ended = connections.length - open;
+  const silent = connections.filter(({ silentSinceUnixNano }) => silentSinceUnixNano).length;
+  const counts = [
+    plural(open, open < connections.length ? "open connection" : "connection"),
+    silent && `${silent} not heard from`,
+    connections.length > open + silent && `${connections.length - open - silent} closed`,
+  ];
   return h(
     "section",
     { class: "card" },
@@ -83,11 +109,7 @@ function graphCard(page, topology) {
       "h2",
       {},
       `${plural(peers.length, "peer")} `,
-      h(
-        "small",
-        {},
-        `${plural(open, ended ? "open connection" : "connection")}${ended ? `, ${ended} closed` : ""}`,
-      ),
+      h("small", {}, counts.filter(Boolean).join(", ")),
     ),
     ...peers
       .filter(({ peerId }) => duplicatedPeers.includes(peerId))
@@ -101,26 +123,29 @@ function graphCard(page, topology) {
           ". Stop one, and set it up again with an empty data directory.",
         ),
       ),
-    disconnected.size > 0 && disconnectedNote(peers, disconnected),
+    absenceNote(peers, topology.disconnectedUnixNano, ABSENCES.disconnected),
+    absenceNote(peers, topology.silentSinceUnixNano, ABSENCES.silent),
     graph(page, topology, page.url.searchParams.get("peer")),
   );
 }
 
 /**
  * @param {Peer[]} peers
- * @param {Map<string, string>} disconnected The time of each disconnection, by peer ID.
+ * @param {Record<string, string>} times The start of each absence, by peer ID.
+ * @param {(typeof ABSENCES)["silent"]} kind
  */
-function disconnectedNote(peers, disconnected) {
-  const entries = peers.flatMap((peer) => {
-    const at = disconnected.get(peer.peerId);
-    if (!at) return [];
-    const atNs = BigInt(at);
-    return h("span", { title: dateTime(atNs) }, peerName(peer), ` ${ago(atNs, Date.now())}`);
-  });
+function absenceNote(peers, times, { testId, label, mark, when }) {
+  const entries = peers
+    .filter(({ peerId }) => Object.hasOwn(times, peerId))
+    .map((peer) => {
+      const atNs = BigInt(times[peer.peerId]);
+      return h("span", { title: dateTime(atNs) }, peerName(peer), ` ${when(atNs)}`);
+    });
+  if (!entries.length) return null;
   return h(
     "p",
-    { class: "disconnected-peers", "data-testid": "disconnected" },
-    h("span", { class: "mark error" }, "Disconnected"),
+    { class: "disconnected-peers", "data-testid": testId },
+    h("span", { class: `mark ${mark}` }, label),
     ...entries,
   );
 }
@@ -196,12 +221,13 @@ function connectionRow(connection, peersById) {
   const closed =
     connection.closedUnixNano &&
     `${REASONS[connection.closeReason ?? ""] ?? "closed"}, ${ago(BigInt(connection.closedUnixNano), Date.now())}`;
+  const silentNs = connection.silentSinceUnixNano;
+  const [label, mark] = connection.isOpen ? ["Open", "good"] : ["Closed", "quiet"];
   const state = [
-    h(
-      "span",
-      { class: `mark ${connection.isOpen ? "good" : "quiet"}` },
-      connection.isOpen ? "Open" : "Closed",
-    ),
+    silentNs
+      ? h("span", { class: "mark warn" }, "Not heard from")
+      : h("span", { class: `mark ${mark}` }, label),
+    silentNs && h("small", {}, ` ${since(BigInt(silentNs))}`),
     closed && h("small", {}, ` ${closed}`),
     connection.failedChecks > 0 &&
       h(

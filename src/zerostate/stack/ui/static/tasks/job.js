@@ -11,11 +11,12 @@ import { peerName } from "../base/peers.js";
 import { refreshElement } from "../base/poll.js";
 import { routePath } from "../base/prefix.js";
 import { getJob, getVerdict, taskUrl } from "./api.js";
-import { executorName, taskLink, time } from "./job_cells.js";
+import { executorName, taskLink, taskLinks, time } from "./job_cells.js";
 import { executorsCard } from "./job_executors.js";
+import { movesCard, stopNote, unpaidCard } from "./job_notices.js";
 import { taskList } from "./job_tasks.js";
 import { jobMark } from "./jobs.js";
-import { JUDGEMENTS, SIGNATURES_ONLY, groupDigits } from "./labels.js";
+import { JUDGEMENTS, PAYMENT_MISSING, SIGNATURES_ONLY, groupDigits } from "./labels.js";
 import { keepFresh, showOnArrival, stderrFigure } from "./progress.js";
 import { phasesCard } from "./timeline.js";
 
@@ -79,9 +80,10 @@ export async function show(page) {
  */
 async function showVerdict(page, { traceId, state, suspectOutputs }, place) {
   try {
-    const { judgement, text, reasons, taskId } = await getVerdict(traceId, page.signal);
+    const { judgement, verdict, text, reasons, taskId } = await getVerdict(traceId, page.signal);
     const isQualified = judgement === "confirmed" && (state !== "completed" || suspectOutputs > 0);
-    const { label, mark } = isQualified ? SIGNATURES_ONLY : JUDGEMENTS[judgement];
+    const usual = verdict === "unpaid" ? PAYMENT_MISSING : JUDGEMENTS[judgement];
+    const { label, mark } = isQualified ? SIGNATURES_ONLY : usual;
     const link =
       taskId &&
       h(
@@ -123,6 +125,8 @@ function sections(job) {
     suspectsCard(job),
     unreproducedCard(job),
     failuresCard(job),
+    movesCard(job),
+    unpaidCard(job),
     executorsCard(job),
     phases,
     stragglersCard(job),
@@ -137,10 +141,8 @@ function head(job) {
     running: job.running,
     queued: job.queued,
     retried: job.retried,
+    moved: job.moved,
   }).flatMap(([name, count]) => (count ? [` · ${number(count)} ${name}`] : []));
-  const unpaid = job.tasks
-    .filter(({ state }) => state === "unpaid")
-    .reduce((sum, { price }) => sum + BigInt(price ?? 0), 0n);
   const budget = job.budget === null ? "" : ` of a budget of ${groupDigits(job.budget)}`;
   return h(
     "div",
@@ -170,9 +172,15 @@ function head(job) {
       " completed",
       ...counts,
       " · Cost: ",
-      h("strong", {}, groupDigits(job.cost ?? "0")),
+      h("strong", {}, groupDigits(job.paidCost ?? "0")),
       budget,
-      unpaid > 0n && ` (${groupDigits(String(unpaid))} not paid yet)`,
+      job.unpaidCost !== "0" && `, and ${groupDigits(job.unpaidCost)} more is owed`,
+    ),
+    stopNote(job),
+    h(
+      "p",
+      { "data-testid": "checked" },
+      `${number(job.checkedResults)} of ${plural(job.results, "result")} checked by re-execution.`,
     ),
     job.waiting.length > 0 &&
       h(
@@ -187,7 +195,7 @@ function head(job) {
       h(
         "p",
         {},
-        "The search reached its limit: the earliest tasks are missing from the figures below.",
+        "The search reached its limit: the earliest tasks are missing from the checks, retries and debts above, and from the figures below.",
       ),
     job.checksCost !== "0" &&
       h(
@@ -221,13 +229,7 @@ function suspectsCard(job) {
           " returned a wrong result in a spot check, and these of its outputs were not checked:",
         ),
       ),
-      h(
-        "p",
-        {},
-        ...tasks.slice(0, MAX_SUSPECTS).map((task) => taskLink(job, task)),
-        tasks.length > MAX_SUSPECTS &&
-          `and ${number(tasks.length - MAX_SUSPECTS)} more; filter the tasks below by the state Suspect`,
-      ),
+      taskLinks(job, tasks, MAX_SUSPECTS, "Suspect"),
     ),
   );
   return h(
@@ -333,12 +335,7 @@ function failuresCard(job) {
         h("strong", {}, plural(tasks.length, "task")),
         untrustedText(truncate(failure.message || failure.type, MAX_ERROR_CHARS), "task-error", ""),
       ),
-      h(
-        "p",
-        {},
-        ...tasks.slice(0, MAX_HIGHLIGHTS).map((task) => taskLink(job, task)),
-        tasks.length > MAX_HIGHLIGHTS && `and ${number(tasks.length - MAX_HIGHLIGHTS)} more`,
-      ),
+      taskLinks(job, tasks, MAX_HIGHLIGHTS),
       stderrFigure(failure),
     );
   });

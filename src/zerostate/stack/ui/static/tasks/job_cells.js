@@ -3,7 +3,7 @@
 
 /** @import { Job, JobTaskRow } from "../../responses.js" */
 import { h, untrustedText } from "../base/dom.js";
-import { duration } from "../base/format.js";
+import { duration, number } from "../base/format.js";
 import { peerName } from "../base/peers.js";
 import { taskUrl } from "./api.js";
 
@@ -31,6 +31,24 @@ export function time(ns) {
  */
 export function taskLink(job, task) {
   return h("a", { href: urlOf(job, task), "data-nav": true }, untrustedText(labelOf(task)));
+}
+
+/**
+ * Link to the first `limit` tasks, and count the others.
+ *
+ * @param {Job} job
+ * @param {JobTaskRow[]} tasks
+ * @param {number} limit
+ * @param {string} [filter] The state by which the table lists them all.
+ */
+export function taskLinks(job, tasks, limit, filter) {
+  const hint = filter ? `; filter the tasks below by the state ${filter}` : "";
+  return h(
+    "p",
+    {},
+    ...tasks.slice(0, limit).map((task) => taskLink(job, task)),
+    tasks.length > limit && `and ${number(tasks.length - limit)} more${hint}`,
+  );
 }
 
 /**

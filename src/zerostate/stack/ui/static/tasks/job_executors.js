@@ -6,8 +6,7 @@ import { h, svg } from "../base/dom.js";
 import { duration, number } from "../base/format.js";
 import { peerName } from "../base/peers.js";
 import { labelOf, time, urlOf } from "./job_cells.js";
-import { dataTable } from "./jobs.js";
-import { groupDigits } from "./labels.js";
+import { costCell, dataTable } from "./jobs.js";
 import { timeAxis } from "./timeline.js";
 
 const LANE_PX = 14;
@@ -33,7 +32,7 @@ export function executorsCard(job) {
       number(executor.running),
       number(executor.stragglers),
       time(executor.medianNano),
-      groupDigits(executor.cost),
+      costCell(executor),
     ];
     return [
       h(

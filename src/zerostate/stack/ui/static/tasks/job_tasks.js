@@ -20,6 +20,15 @@ const ORDERS = {
   price: ["Most expensive first", (task) => Number(task.price ?? 0)],
 };
 
+/** @type {Record<string, (task: JobTaskRow) => boolean>} Filters that are more than a state. */
+const KINDS = {
+  "": () => true,
+  straggler: (task) => task.isStraggler,
+  suspect: (task) => task.isSuspect,
+  unpaid: (task) => task.isUnpaid,
+  retried: (task) => task.state === "retried" || task.moves.length > 0,
+};
+
 /**
  * Render the task table. Its filters are stored in the URL and survive updates.
  *
@@ -45,7 +54,10 @@ export function taskList(page, job) {
     ["", "Any state"],
     ["straggler", "Straggler"],
     ["suspect", "Suspect"],
-    ...Object.entries(JOB_STATES).map(([key, { label }]) => [key, label]),
+    ...Object.entries(JOB_STATES).map(([key, { label }]) => [
+      key,
+      key === "retried" ? "Retried or moved" : label,
+    ]),
   ]);
   const executor = select("executor", "Executor", [["", "Any executor"]]);
   const order = select(
@@ -77,9 +89,7 @@ export function taskList(page, job) {
     const query = text.value.trim().toLowerCase();
     const tasks = job.tasks.filter(
       (task) =>
-        (!state.value ||
-          (state.value === "suspect" && task.isSuspect) ||
-          (state.value === "straggler" ? task.isStraggler : task.state === state.value)) &&
+        (KINDS[state.value]?.(task) ?? task.state === state.value) &&
         (!executor.value ||
           task.executor === executor.value ||
           task.executions.some((execution) => execution.executor === executor.value)) &&
@@ -173,9 +183,17 @@ function taskRow(job, task) {
       { "data-label": "State" },
       task.isSuspect ? h("span", { class: "mark error" }, "Suspect") : stateMark(task.state),
       task.error && h("small", {}, " ", untrustedText(task.error.type)),
+      task.isOverBudget && h("small", {}, " its share of the budget was too small"),
       task.isStraggler && h("small", {}, " straggler"),
     ),
-    h("td", { "data-label": "Executor" }, executorName(job, task)),
+    h(
+      "td",
+      { "data-label": "Executor" },
+      executorName(job, task),
+      ...task.moves.map(({ fromExecutor }) =>
+        h("small", {}, " moved from ", executorName(job, { executor: fromExecutor })),
+      ),
+    ),
     h("td", { class: "n", "data-label": "Wait" }, time(task.waitNano)),
     h("td", { class: "n", "data-label": "Run time" }, time(task.runNano)),
     h(

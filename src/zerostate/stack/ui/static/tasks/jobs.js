@@ -19,6 +19,7 @@ export const JOB_STATES = {
   unpaid: { label: "Unpaid", mark: "warn" },
   failed: { label: "Failed", mark: "error" },
   retried: { label: "Retried", mark: "quiet" },
+  over_budget: { label: "Over budget", mark: "warn" },
   cancelled: { label: "Cancelled", mark: "quiet" },
   unfinished: { label: "Unfinished", mark: "warn" },
 };
@@ -29,10 +30,26 @@ export function stateMark(state) {
 }
 
 /** @param {JobSummary} job A job whose outputs may be wrong is never green. */
-export function jobMark({ state, suspectOutputs }) {
+export function jobMark({ state, suspectOutputs, isBudgetExhausted }) {
+  if (isBudgetExhausted) return h("span", { class: "mark warn" }, "Budget exhausted");
+  if (state === "unfinished") return h("span", { class: "mark warn" }, "Interrupted");
   return state === "completed" && suspectOutputs
     ? h("span", { class: "mark error" }, plural(suspectOutputs, "suspect output"))
     : stateMark(state);
+}
+
+/**
+ * Render a cost as `task map` prints it: the countersigned amount, and then any that is owed.
+ *
+ * @param {{paidCost: string | null, unpaidCost: string}} cost
+ */
+export function costCell({ paidCost, unpaidCost }) {
+  return h(
+    "span",
+    {},
+    paidCost === null ? "–" : groupDigits(paidCost),
+    unpaidCost !== "0" && h("small", {}, ` + ${groupDigits(unpaidCost)} owed`),
+  );
 }
 
 /**
@@ -109,7 +126,7 @@ function jobRow(job) {
       job.inputs === null ? completed : `${completed} of ${number(job.inputs)}`,
     ),
     h("td", { class: "n", "data-label": "Duration" }, duration(Number(job.durationNano))),
-    h("td", { class: "n", "data-label": "Cost" }, job.cost === null ? "–" : groupDigits(job.cost)),
+    h("td", { class: "n", "data-label": "Cost" }, costCell(job)),
     h("td", { "data-label": "Requester" }, peerName(job.requester)),
     h("td", { "data-label": "Started", title: dateTime(startNs) }, ago(startNs, Date.now())),
   );

@@ -19,6 +19,9 @@ export const JUDGEMENTS = {
 /** Replaces "Confirmed" for failed or suspect work, which must not look like a success. */
 export const SIGNATURES_ONLY = { label: "Signatures only", mark: "quiet" };
 
+/** Replaces "Unverified" for a job whose only shortcoming is a payment. */
+export const PAYMENT_MISSING = { label: "Payment missing", mark: "warn" };
+
 /** @type {Record<State, {label: string, mark: string, title: string}>} */
 export const STATES = {
   running: { label: "Running", mark: "warn", title: "The task is in progress" },
@@ -28,6 +31,11 @@ export const STATES = {
     title: "The requester stopped reporting this task",
   },
   failed: { label: "Failed", mark: "error", title: "The task ended with an error" },
+  over_budget: {
+    label: "Over budget",
+    mark: "warn",
+    title: "It used up the fuel that its share of the job's budget pays for, and cost nothing",
+  },
   cancelled: { label: "Cancelled", mark: "quiet", title: "Cancelled by the requester" },
   done: { label: "Completed", mark: "good", title: "Succeeded; no verified payment" },
   paid: { label: "Paid", mark: "good", title: "Succeeded; payment signed by both peers" },

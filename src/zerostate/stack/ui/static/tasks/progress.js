@@ -9,22 +9,22 @@ import { peerName } from "../base/peers.js";
 import { poll } from "../base/poll.js";
 
 const MAX_LINES = 12;
-const MAX_LINE_CHARS = 200;
 const MAX_LIST_CHARS = 60;
+
+/** Length of a line above which standard error wraps instead of scrolling. */
+const MAX_UNWRAPPED_CHARS = 160;
 
 /**
  * @param {{stderr?: string | null}} progress
  * @param {number} count
- * @param {number} maxChars Longer lines are shown by their end, which is the newest part.
  */
-function lastLines({ stderr }, count, maxChars) {
-  const lines = stderr?.trim()
+function lastLines({ stderr }, count) {
+  return stderr?.trim()
     ? stderr
         .trimEnd()
         .split(/\r\n|[\r\n]/)
         .slice(-count)
     : [];
-  return lines.map((line) => (line.length > maxChars ? `…${line.slice(-maxChars)}` : line));
 }
 
 /**
@@ -33,7 +33,9 @@ function lastLines({ stderr }, count, maxChars) {
  * @param {TaskProgress} progress
  */
 export function progressSummary(progress) {
-  const [line] = lastLines(progress, 1, MAX_LIST_CHARS);
+  const [last = ""] = lastLines(progress, 1);
+  // The end of a line is its newest part.
+  const line = last.length > MAX_LIST_CHARS ? `…${last.slice(-MAX_LIST_CHARS)}` : last;
   return h(
     "small",
     { class: "task-phase" },
@@ -78,15 +80,16 @@ export function progressCard({ progress, executor, traceId }) {
  * @param {number} [count] Number of lines to show.
  */
 export function stderrFigure(source, count = Infinity) {
-  const lines = lastLines(source, count, MAX_LINE_CHARS);
+  const lines = lastLines(source, count);
+  // Wrapping separates a traceback's markers from their line, so only long lines cause it.
+  const wraps = lines.some((line) => line.length > MAX_UNWRAPPED_CHARS);
   return (
     lines.length > 0 &&
     h(
       "figure",
       { class: "task-stderr" },
       h("figcaption", { class: "hint" }, "Standard error (tail)"),
-      // It scrolls, because wrapping would separate a traceback's markers from their line.
-      h("pre", { tabindex: 0 }, escapeValue(lines.join("\n"))),
+      h("pre", { tabindex: 0, class: wraps ? "wrapped" : "" }, escapeValue(lines.join("\n"))),
     )
   );
 }

@@ -14,6 +14,7 @@ import { getTask, jobUrl } from "./api.js";
 import { guildCard, messagesCard, phasesCard, stagesCard, usageCard } from "./timeline.js";
 import { paymentCard, receiptCard } from "./evidence.js";
 import { STATES, STDERR_EVENT, groupDigits, messageNamesType } from "./labels.js";
+import { priceCard } from "./price.js";
 import { keepFresh, progressCard, showOnArrival, stderrFigure } from "./progress.js";
 import { verdictCard } from "./verdict.js";
 
@@ -90,6 +91,7 @@ function sections(task) {
     stagesCard(task),
     !isContradicted && !isPending && verdictCard(task),
     outputCard(task),
+    priceCard(task),
     phasesCard(task.programPhases, priceNote(task)),
     sideBySide(usageCard(task), guildCard(task)),
     sideBySide(receiptCard(task), paymentCard(task)),
@@ -193,7 +195,9 @@ function head(task) {
 }
 
 /** @param {Task} task */
-function failureCard({ error }) {
+function failureCard({ error, state }) {
+  if (state === "over_budget")
+    return h("section", { class: "card" }, h("p", {}, `${STATES.over_budget.title}.`));
   if (!error) return null;
   return h(
     "section",

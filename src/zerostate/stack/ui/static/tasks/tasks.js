@@ -1,7 +1,7 @@
 // @ts-check
 // Recent tasks of the peer network.
 
-/** @import { TaskSummary } from "../../responses.js" */
+/** @import { TaskList, TaskSummary } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { h, notice, untrustedText } from "../base/dom.js";
 import { ago, dateTime, duration, plural, shortId } from "../base/format.js";
@@ -9,61 +9,128 @@ import { asyncSection, setTitle } from "../base/page.js";
 import { peerName } from "../base/peers.js";
 import { isInUse } from "../base/poll.js";
 import { buildUrl, rangeParams, rangePicker, readRange } from "../base/timerange.js";
-import { getJobs, getTasks, taskUrl } from "./api.js";
-import { matches } from "./filter.js";
+import { getJobs, getTask, getTasks, taskUrl } from "./api.js";
 import { jobsCard } from "./jobs.js";
 import { JUDGEMENTS, STATES, groupDigits } from "./labels.js";
 import { keepFresh, progressSummary } from "./progress.js";
 
 const PAGE_SIZE = 100;
 
+/** Pause in typing after which the server is searched. */
+const TYPING_MS = 300;
+
+/** The API's name for each filter in the URL. */
+const FILTERS = { state: "state", verdict: "judgement", q: "text" };
+
 /** @param {Page} page */
 export function show(page) {
   setTitle("Tasks");
   const params = page.url.searchParams;
   const range = readRange(params, Date.now());
-  const query = new URLSearchParams({
+  const times = {
     start: new Date(range.startMs).toISOString(),
     end: new Date(range.endMs).toISOString(),
-  });
-  const jobsQuery = new URLSearchParams(query);
-  const loadJobs = () => getJobs(jobsQuery, page.signal);
-  query.set("limit", String(PAGE_SIZE));
-  query.set("excludeJobs", "true");
-  const after = params.get("page");
-  if (after) query.set("pageToken", after);
+  };
+  const loadJobs = () => getJobs(new URLSearchParams(times), page.signal);
+  let search = new AbortController();
+  /** Abort the previous search, and return the page and the loader of the current one. */
+  const startSearch = () => {
+    search.abort();
+    search = new AbortController();
+    const signal = AbortSignal.any([page.signal, search.signal]);
+    const query = tasksQuery(params, times);
+    return { view: { ...page, signal }, load: () => getTasks(query, signal) };
+  };
+  const first = startSearch();
   page.view.replaceChildren(
     h("div", { class: "view-head" }, h("h1", {}, "Tasks"), rangePicker(page, range)),
-    asyncSection(
-      page,
-      Promise.all([getTasks(query, page.signal), loadJobs()]),
-      ([{ tasks, omittedTasks, nextPageToken, partial }, listed]) => {
-        const jobs = listed.jobs.length && !after ? [jobsCard(page, listed, loadJobs)] : [];
-        if (!tasks.length && !after) return jobs.length ? jobs : [empty(range.lookback)];
-        const older =
-          nextPageToken &&
-          buildUrl("/tasks", {
-            ...Object.fromEntries(params),
-            ...rangeParams({ ...range, lookback: "" }),
-            lookback: "",
-            page: nextPageToken,
-          });
-        return [
-          ...jobs,
-          ...filtered(page, tasks, async () => (await getTasks(query, page.signal)).tasks),
-          h(
-            "p",
-            { class: "pages" },
-            older && h("a", { href: older, "data-nav": true }, "Older tasks"),
-            partial && " Search timed out; results may be incomplete.",
-            omittedTasks
-              ? ` ${plural(omittedTasks, "older task")} not shown; open their traces to see all.`
-              : null,
-          ),
-        ];
-      },
-    ),
+    asyncSection(page, Promise.all([first.load(), loadJobs()]), ([found, listed]) => {
+      const isFirstPage = !params.get("page");
+      const jobs = listed.jobs.length && isFirstPage ? [jobsCard(page, listed, loadJobs)] : [];
+      const isEmpty = !found.tasks.length && !listed.jobs.length;
+      if (isEmpty && isFirstPage && !isFiltered(params)) return [empty(range.lookback)];
+      const count = h("p", { class: "task-count", role: "status" });
+      /** @param {ReturnType<typeof startSearch>} current */
+      const draw = (current) => (/** @type {TaskList} */ list) => {
+        count.textContent = countText(list, params, listed.jobs.length > 0);
+        return results(current.view, list, range, current.load);
+      };
+      const body = h("div", {}, ...draw(first)(found));
+      const onChange = () => {
+        const next = startSearch();
+        count.textContent = "";
+        body.replaceChildren(asyncSection(next.view, next.load(), draw(next)));
+      };
+      return [...jobs, filterForm(page, count, onChange), body];
+    }),
   );
+}
+
+/** @param {URLSearchParams} params */
+function isFiltered(params) {
+  return Object.keys(FILTERS).some((name) => params.get(name));
+}
+
+/**
+ * @param {URLSearchParams} params
+ * @param {Record<string, string>} times
+ */
+function tasksQuery(params, times) {
+  const query = new URLSearchParams({ ...times, limit: String(PAGE_SIZE) });
+  for (const [name, apiName] of Object.entries({ ...FILTERS, page: "pageToken" })) {
+    const value = params.get(name);
+    if (value) query.set(apiName, value);
+  }
+  // Unfiltered, the tasks of one job would fill the page.
+  if (!isFiltered(params)) query.set("excludeJobs", "true");
+  return query;
+}
+
+/**
+ * Return the number of tasks, and whether it covers the whole range.
+ *
+ * @param {TaskList} list
+ * @param {URLSearchParams} params
+ * @param {boolean} hasJobs
+ */
+function countText({ tasks, nextPageToken, partial, omittedTasks }, params, hasJobs) {
+  const isSearch = isFiltered(params);
+  const count = plural(tasks.length, isSearch ? "matching task" : "task");
+  const isAll = !nextPageToken && !partial && !omittedTasks && !params.get("page");
+  const scope = isAll ? "in this time range" : "on this page, which covers part of the time range";
+  if (isSearch || !hasJobs) return `${count} ${scope}`;
+  return `${count} outside jobs ${scope}. A filter also searches the jobs.`;
+}
+
+/**
+ * @param {Page} page
+ * @param {TaskList} list
+ * @param {ReturnType<typeof readRange>} range
+ * @param {() => Promise<TaskList>} reload
+ */
+function results(page, { tasks, omittedTasks, nextPageToken, partial }, range, reload) {
+  const params = page.url.searchParams;
+  const older =
+    nextPageToken &&
+    buildUrl("/tasks", {
+      ...Object.fromEntries(params),
+      ...rangeParams({ ...range, lookback: "" }),
+      lookback: "",
+      page: nextPageToken,
+    });
+  const label = isFiltered(params) ? "Search older tasks" : "Older tasks";
+  return [
+    ...(tasks.length ? taskTable(page, tasks, async () => (await reload()).tasks) : []),
+    h(
+      "p",
+      { class: "pages" },
+      older && h("a", { href: older, "data-nav": true }, label),
+      partial && " The search reached a limit; results may be incomplete.",
+      omittedTasks
+        ? ` ${plural(omittedTasks, "older task")} not shown; open their traces to see all.`
+        : null,
+    ),
+  ];
 }
 
 /** @param {string} lookback */
@@ -94,56 +161,26 @@ function empty(lookback) {
 }
 
 /**
- * Render the task table with its filters, which are stored in the URL. The rows of running
- * tasks are refreshed until they end.
+ * Render the filters, which are stored in the URL. A change returns to the first page.
  *
  * @param {Page} page
- * @param {TaskSummary[]} tasks
- * @param {() => Promise<TaskSummary[]>} reload
+ * @param {HTMLElement} count
+ * @param {() => void} onChange
  */
-function filtered(page, tasks, reload) {
-  const rows = tasks.map((task) => taskRow(task));
+function filterForm(page, count, onChange) {
   const params = page.url.searchParams;
-  const state = choice(
-    "state",
-    "Any state",
-    Object.entries(STATES).map(([key, { label }]) => [key, label]),
-    params.get("state"),
-  );
-  const verdict = choice(
-    "verdict",
-    "Any verdict",
-    Object.entries(JUDGEMENTS).map(([key, { label }]) => [key, label]),
-    params.get("verdict"),
-  );
+  const labels = (/** @type {Record<string, {label: string}>} */ table) =>
+    Object.entries(table).map(([key, { label }]) => [key, label]);
+  const state = choice("state", "Any state", labels(STATES), params.get("state"));
+  const verdict = choice("verdict", "Any verdict", labels(JUDGEMENTS), params.get("verdict"));
   const text = h("input", {
     type: "search",
     name: "q",
-    placeholder: "Program, peer or ID",
-    "aria-label": "Filter by program, peer or ID",
+    placeholder: "Program, input, peer or ID",
+    "aria-label": "Filter by program, input, peer or ID",
     value: params.get("q") ?? "",
   });
-  const count = h("p", { class: "task-count", role: "status" });
-  const apply = () => {
-    const filter = { state: state.value, verdict: verdict.value, q: text.value.trim() };
-    let shown = 0;
-    for (const [index, task] of tasks.entries()) {
-      const isShown = matches(task, filter);
-      rows[index].hidden = !isShown;
-      shown += Number(isShown);
-    }
-    count.textContent =
-      shown === tasks.length
-        ? plural(shown, "task")
-        : `${shown} of ${plural(tasks.length, "task")}`;
-    const url = new URL(page.url);
-    for (const [name, value] of Object.entries(filter)) {
-      if (value) url.searchParams.set(name, value);
-      else url.searchParams.delete(name);
-    }
-    history.replaceState(null, "", url);
-  };
-  const controls = h(
+  const form = h(
     "form",
     { class: "task-filter", role: "search", "aria-label": "Filter tasks" },
     state,
@@ -151,20 +188,49 @@ function filtered(page, tasks, reload) {
     text,
     count,
   );
-  controls.addEventListener("input", apply);
-  controls.addEventListener("submit", (event) => event.preventDefault());
-  apply();
+  const apply = () => {
+    if (page.signal.aborted) return;
+    params.delete("page");
+    for (const { name, value } of [state, verdict, text]) {
+      if (value.trim()) params.set(name, value.trim());
+      else params.delete(name);
+    }
+    history.replaceState(null, "", page.url);
+    onChange();
+  };
+  let timer = 0;
+  form.addEventListener("input", ({ target }) => {
+    clearTimeout(timer);
+    timer = setTimeout(apply, target === text ? TYPING_MS : 0);
+  });
+  form.addEventListener("submit", (event) => event.preventDefault());
+  return form;
+}
+
+/**
+ * Render the task table. The rows of running tasks are refreshed until they end.
+ *
+ * @param {Page} page
+ * @param {TaskSummary[]} tasks
+ * @param {() => Promise<TaskSummary[]>} reload
+ */
+function taskTable(page, tasks, reload) {
+  const rows = tasks.map((task) => taskRow(task));
   const isRunning = () => tasks.some((task) => task.state === "running");
   const refresh = async () => {
     const latest = new Map((await reload()).map((task) => [taskUrl(task), task]));
     for (const [index, shown] of tasks.entries()) {
-      const task = latest.get(taskUrl(shown));
-      if (!task || shown.state !== "running" || isInUse(rows[index])) continue;
+      let task = latest.get(taskUrl(shown));
+      if (shown.state !== "running" || isInUse(rows[index])) continue;
+      if (!task) {
+        // It has ended in a state that the filter excludes, or has moved to another page.
+        const ended = await getTask(shown.traceId, page.signal, shown.taskId);
+        task = { ...shown, ...ended };
+      }
       const row = taskRow(task);
       rows[index].replaceWith(row);
       [tasks[index], rows[index]] = [task, row];
     }
-    if (!page.signal.aborted) apply();
     return isRunning();
   };
   const columns = [
@@ -178,7 +244,6 @@ function filtered(page, tasks, reload) {
     ["Started", "wide"],
   ];
   return [
-    controls,
     h(
       "div",
       { class: "card scroll", tabindex: 0, role: "region", "aria-label": "Tasks" },
@@ -206,7 +271,7 @@ function filtered(page, tasks, reload) {
 /**
  * @param {string} name
  * @param {string} any
- * @param {[string, string][]} options
+ * @param {string[][]} options
  * @param {string | null} chosen
  */
 function choice(name, any, options, chosen) {
@@ -236,6 +301,7 @@ function taskRow(task) {
         untrustedText(task.program ?? "", "", "task"),
       ),
       " ",
+      task.label && h("span", {}, untrustedText(task.label), " "),
       h("small", { class: "mono" }, shortId(task.traceId)),
     ),
     h(
