@@ -123,6 +123,10 @@ def job_details(
     own += (task.run for task in tasks)
     start_ns, end_ns = own[0].start_ns, max(span.end_ns for span in own)
     summary = _summary(runs) if runs else _without_runs(own, end_ns, now_ns)
+    if runs and summary["state"] == "unfinished":
+        # Its tasks may have ended after its last heartbeat.
+        duration_ns = int(summary["durationNano"]) + end_ns - runs[-1].end_ns
+        summary["durationNano"] = str(duration_ns)
     if summary["failed"] is not None:
         is_running = summary["state"] == "running"
         limit_failures(tasks, summary["failed"], is_running=is_running)

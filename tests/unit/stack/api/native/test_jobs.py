@@ -431,6 +431,14 @@ def test_task_without_its_root_span_stops_with_its_job(stack):
     assert fields(stack.tasks()["tasks"], "state") == [("unfinished",), ("done",)]
 
 
+def test_interrupted_job_lasts_until_its_last_task(stack):
+    stack.beat(of_peer("alice", job_run()))
+    stack.export(of_peer("alice", *task(10, "a", "bob", run_ms=10_000)))
+    stack.clock.advance(16)
+
+    assert stack.client.get(JOB).json()["durationNano"] == str(12_010 * MS_NS)
+
+
 def test_filter_finds_the_running_tasks_of_a_job(stack):
     stack.export(of_peer("alice", *task(10, "a", "bob")))
     stack.beat(of_peer("alice", job_run(), *task(11, "b", "bob")))

@@ -41,7 +41,8 @@ from zerostate.units import NS_PER_S
 MAX_EXAMINED: Final = 500
 """Number of candidates after which a page ends; each takes milliseconds to verify."""
 
-BATCH_TASKS: Final = 100
+BATCH_GROWTH: Final = 4
+"""Size of a batch relative to the tasks examined so far; each batch scans their jobs."""
 
 MAX_BATCH_SPANS: Final = 30_000
 """Maximum number of spans per query for a batch; a task has about 30 without phases."""
@@ -156,7 +157,7 @@ async def find_finished(
     search = replace(query, traceql=Filter(condition))
     examined = 0
     while len(matches.tasks) < query.limit and examined < MAX_EXAMINED:
-        size = min(BATCH_TASKS, MAX_EXAMINED - examined)
+        size = min(max(query.limit, BATCH_GROWTH * examined), MAX_EXAMINED - examined)
         with attempt(keep=False):
             # One more, to know whether older ones exist.
             batch = replace(search, limit=size + 1, after=matches.after)

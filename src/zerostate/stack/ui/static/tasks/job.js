@@ -5,7 +5,7 @@
 /** @import { Page } from "../base/page.js" */
 import { ApiError } from "../base/api.js";
 import { h, notice, untrustedText } from "../base/dom.js";
-import { dateTime, duration, number, plural, truncate } from "../base/format.js";
+import { dateTime, number, plural, truncate } from "../base/format.js";
 import { setTitle } from "../base/page.js";
 import { peerName } from "../base/peers.js";
 import { refreshElement } from "../base/poll.js";
@@ -15,7 +15,7 @@ import { executorName, taskLink, taskLinks, time } from "./job_cells.js";
 import { executorsCard } from "./job_executors.js";
 import { movesCard, stopNote, unpaidCard } from "./job_notices.js";
 import { taskList } from "./job_tasks.js";
-import { jobMark } from "./jobs.js";
+import { jobDuration, jobMark } from "./jobs.js";
 import { JUDGEMENTS, PAYMENT_MISSING, SIGNATURES_ONLY, groupDigits } from "./labels.js";
 import { keepFresh, showOnArrival, stderrFigure } from "./progress.js";
 import { phasesCard } from "./timeline.js";
@@ -156,7 +156,7 @@ function head(job) {
       peerName(job.requester),
       " · ",
       h("span", { class: "task-start" }, dateTime(BigInt(job.startTimeUnixNano))),
-      ` · ${job.state === "running" ? "Elapsed" : "Duration"}: ${duration(Number(job.durationNano))}`,
+      ` · ${job.state === "running" ? "Elapsed" : "Duration"}: ${jobDuration(job)}`,
       job.runs > 1 && ` in ${job.runs} runs`,
     ),
     h(

@@ -56,9 +56,9 @@ export function executorsCard(job) {
       ),
     ];
   });
-  const legend = ["compiling", "completed", "running", "straggler", "failed"].map((name) =>
-    h("span", { class: `job-key ${name}` }, name),
-  );
+  const keys = ["compiling", "completed", "running", "straggler", "failed"];
+  if (job.tasks.some((task) => task.isOverBudget)) keys.push("over-budget");
+  const legend = keys.map((key) => h("span", { class: `job-key ${key}` }, key.replace("-", " ")));
   return h(
     "section",
     { class: "card", "data-testid": "executors" },
@@ -79,7 +79,12 @@ function timeline(job, peerId) {
   const executions = job.tasks.flatMap((task) =>
     task.executions
       .filter(({ executor }) => executor === peerId)
-      .map((execution) => ({ ...execution, task, lane: 0 })),
+      .map((execution) => ({
+        ...execution,
+        state: task.isOverBudget && execution.state === "failed" ? "over-budget" : execution.state,
+        task,
+        lane: 0,
+      })),
   );
   executions.sort((a, b) => a.offsetNano - b.offsetNano);
   /** @type {number[]} */

@@ -38,6 +38,11 @@ export function jobMark({ state, suspectOutputs, isBudgetExhausted }) {
     : stateMark(state);
 }
 
+/** @param {JobSummary} job An interrupted job ran beyond its last report. */
+export function jobDuration({ state, durationNano }) {
+  return `${state === "unfinished" ? "at least " : ""}${duration(Number(durationNano))}`;
+}
+
 /**
  * Render a cost as `task map` prints it: the countersigned amount, and then any that is owed.
  *
@@ -125,7 +130,7 @@ function jobRow(job) {
       { class: "n", "data-label": "Completed" },
       job.inputs === null ? completed : `${completed} of ${number(job.inputs)}`,
     ),
-    h("td", { class: "n", "data-label": "Duration" }, duration(Number(job.durationNano))),
+    h("td", { class: "n", "data-label": "Duration" }, jobDuration(job)),
     h("td", { class: "n", "data-label": "Cost" }, costCell(job)),
     h("td", { "data-label": "Requester" }, peerName(job.requester)),
     h("td", { "data-label": "Started", title: dateTime(startNs) }, ago(startNs, Date.now())),
