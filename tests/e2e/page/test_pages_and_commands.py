@@ -93,6 +93,10 @@ def test_moved_input_has_both_executors(page, doomed, tmp_path):
     write_inputs(tmp_path, 2)
     module = tmp_path / "spin.wasm"
     module.write_bytes(writing_stderr(10**9))
+    # Outside a private group, a node learns an executor's name from its first task.
+    (tmp_path / "first").mkdir()
+    write_inputs(tmp_path / "first", 12)
+    network.map(tmp_path / "first")
     network.call("alice", "info", wait_for_names=True)
     with running(*text_command(network, tmp_path, module=module), cwd=tmp_path) as job:
         poll_until(lambda: executing(network, "carol"))

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from zerostate.errors import QueryDeadlineError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
-from zerostate.stack.store.capabilities.analysis import Analysis, SpanRange
+from zerostate.stack.store.capabilities.analysis import Analysis, Fields, SpanRange
 from zerostate.stack.store.context.result_memory import TooManySpansError
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Attribute, Field, Intrinsic, Scope
@@ -40,7 +40,7 @@ _TRANSACTION_IDS: Final = {
     "payer": _PAYER,
     "channel": Attribute(Scope.SPAN, attr.CHANNEL_ID),
 }
-_TRANSACTION_NUMBERS: Final = {
+_TRANSACTION_NUMBERS: Final[Fields] = {
     "amount": Attribute(Scope.SPAN, attr.PAYMENT_AMOUNT),
     "weight": Field(Intrinsic.WEIGHT),
 }
