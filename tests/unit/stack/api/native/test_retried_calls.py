@@ -24,3 +24,5 @@ def test_retried_call_is_listed_as_its_last_attempt(has_restarted):
 
     for each in (listed, opened):
         assert (each["taskId"], each["state"]) == ("task-11", "done")
+    found = stack.client.get("/api/zs/tasks", params={"state": "failed"}).json()
+    assert found["tasks"] == []

@@ -10,6 +10,10 @@ def in_traces(trace_ids: Iterable[bytes]) -> InSet:
     return InSet(Field(Intrinsic.TRACE_ID), frozenset(map(bytes.hex, trace_ids)))
 
 
+def with_ids(span_ids: Iterable[bytes]) -> InSet:
+    return InSet(Field(Intrinsic.ID), frozenset(map(bytes.hex, span_ids)))
+
+
 def children_of(span_ids: Iterable[bytes]) -> InSet:
     return InSet(Field(Intrinsic.PARENT_ID), frozenset(map(bytes.hex, span_ids)))
 

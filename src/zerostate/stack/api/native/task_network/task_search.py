@@ -18,6 +18,7 @@ from zerostate.stack.api.native.task_network.conditions import (
     children_of,
     in_traces,
     of_tasks,
+    with_ids,
 )
 from zerostate.stack.api.params import bounded, get_param
 from zerostate.stack.store import StoredSpan, Trace, TraceQuery
@@ -236,10 +237,33 @@ async def _load(
         for row in new:
             loaded[row.span.trace_id][row.span.span_id] = row
         level = children_of(row.span.span_id for row in new)
+    for row in await _calls_of(reader, nested, within):
+        loaded[row.span.trace_id].setdefault(row.span.span_id, row)
     for trace_id, rows in loaded.items():
         ordered = sorted(rows.values(), key=lambda row: row.span.start_ns)
         traces.append(Trace(trace_id, tuple(ordered)))
     return traces, is_cut
+
+
+async def _calls_of(
+    reader: FullReader, runs: Sequence[StoredSpan], within: Expression
+) -> list[StoredSpan]:
+    """Return the ``task.call`` parents of `runs` and their attempts, which replace each other."""
+
+    async def find(name: str, condition: Expression) -> list[StoredSpan]:
+        selected = Filter(all_of(within, condition_of(f'name = "{name}"'), condition))
+        query = TraceQuery(traceql=selected, limit=MAX_BATCH_SPANS)
+        return list((await reader.find_spans(query)).spans)
+
+    parents = with_ids(run.span.parent_span_id for run in runs)
+    if not (calls := await find(spans.TASK_CALL.name, parents)):
+        return []
+    # After a restart of the node, a call continues below its earlier span.
+    calls += await find(
+        spans.TASK_CALL.name, children_of(c.span.span_id for c in calls)
+    )
+    attempts = children_of(call.span.span_id for call in calls)
+    return calls + await find(spans.TASK_RUN.name, attempts)
 
 
 def summarise(
