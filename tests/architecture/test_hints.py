@@ -27,6 +27,7 @@ _STACK = (
 
 OF_OTHER_PROGRAMS = {
     "_base/platform/peers.py": {"--install"},
+    "_base/redaction/portable.py": {"--user"},
     "diff/sources.py": {"--zerostate-output"},
     "execution/_wasmtime/format_detection.py": {"--module-dir"},
     "execution/python/packages.py": {"--target"},
@@ -65,6 +66,8 @@ PRINTED_BY = {
     "jobs/job_directory.py": ("task map",),
     "jobs/node_lookup.py": ("node run",),
     "node/": ("task submit", "task map"),
+    "node/group/chain.py": ("node init", "node join"),
+    "node/group/joining.py": ("node join", "node invite"),
     "stack/": ("up", "backup", "repair"),
     "stack/app/stored_analyses.py": ("up", "trace delete"),
     "stack/ui/guard.py": ("up", "token add"),

@@ -38,7 +38,8 @@ def run_before_stack(tmp_path, source, about=None):
 def test_script_exports_everything_to_a_late_stack_and_prints_its_trace(tmp_path):
     printed, exported = run_before_stack(tmp_path, JOB + SEARCH_NOW)
 
-    assert exported["/v1/traces"].count(b"early span") == 1
+    # As a span's name, because a stack sample may also quote it in a source line.
+    assert exported["/v1/traces"].count(b"\x2a\x0aearly span") == 1
     assert exported["/v1/logs"].count(b"early record") == 1
     assert printed.count("exporting to the stack") == 1
     assert "─ early span" in printed

@@ -52,6 +52,7 @@ PATTERNS: Final = {
         integration/released/test_released_records.py
         integration/released/test_released_tower.py
         e2e/test_ban_* e2e/test_channel_* e2e/test_demo* e2e/test_doctor.py
+        e2e/test_guide_groups.py
         e2e/test_guide_peers.py e2e/test_guild_* e2e/test_job* e2e/test_layer_*
         e2e/test_node_* e2e/test_real_networks.py e2e/test_registry_gate.py
         e2e/test_task_* e2e/test_unpaid_*

@@ -586,6 +586,12 @@ sections:
       returns: GossipSpread
       summary: The arrival time of a gossip message at each peer.
       query: start end since
+    /api/zs/ui:
+      summary: Only on the OTLP/HTTP port. The address of the web UI, where `trace import` looks for stored log records.
+      returns: UiAddress
+    /api/zs/example/{trace_id}:
+      summary: Only on the OTLP/HTTP port. Whether the trace is stored as part of the example.
+      returns: ExampleTrace
   Jaeger API:
     /api/services: Service names.
     /api/services/{service}/operations: Operation names of a service.
@@ -629,8 +635,6 @@ sections:
     /api/v2/spans: {summary: Stores Zipkin v2 spans., body: *otlp}
     /v1/logs: {summary: Stores log records., body: *otlp}
     /v1/metrics: {summary: Stores metrics., body: *otlp}
-    /api/zs/ui: {summary: "The address of the web UI, where `trace import` looks for stored log records.", returns: UiAddress}
-    /api/zs/example/{trace_id}: {summary: Whether the trace is stored as part of the example., returns: ExampleTrace}
 
 introductions:
   Native API: |
