@@ -19,7 +19,7 @@ from zerostate.errors import (
 from zerostate.evidence.channel_update import payment_hash
 from zerostate.ids import ChannelId, PeerId
 from zerostate.payment import wire
-from zerostate.payment.chain import ChannelStatus
+from zerostate.payment.chain import ChannelStatus, OnChainChannel
 from zerostate.payment.channel import signatures
 from zerostate.payment.channel.context import ChannelContext, FundedChannel
 from zerostate.payment.channel.payer import Payer
@@ -31,6 +31,7 @@ from zerostate.payment.lifecycle import (
     Phase,
     SignedFinal,
     SignPending,
+    StopSigning,
 )
 from zerostate.payment.model import Settlement
 from zerostate.payment.state import ChannelState
@@ -70,9 +71,12 @@ class Closer:
                     final = await self._negotiate_final(channel)
                 if final is None:
                     nonce = await self.start(channel_id)
+                    # The counterparty may have settled a final state in the meantime.
+                    on_chain = await self._ctx.contract_state(channel_id)
+                    is_cooperative = _has_closed_cooperatively(on_chain)
                 else:
-                    nonce = final.final.nonce
-                tracer.record_close(span, nonce=nonce, cooperative=final is not None)
+                    nonce, is_cooperative = final.final.nonce, True
+                tracer.record_close(span, nonce=nonce, cooperative=is_cooperative)
             if final is not None:
                 return await self._settler.settle_cooperatively(channel_id, final)
         return await self._after_start(channel_id, wait=wait)
@@ -89,16 +93,17 @@ class Closer:
             if on_chain.status is ChannelStatus.UNKNOWN:
                 raise ChannelNotFundedError(f"{channel_id} is not on the chain")
             # Stop signing now, even if the transaction fails.
-            await channel.apply(Dispute())
+            is_open = on_chain.status is ChannelStatus.OPEN
+            await channel.apply(Dispute() if is_open else ending_of(on_chain))
             state = newest_state(channel.state, on_chain.nonce)
-            if on_chain.status is ChannelStatus.OPEN:
+            if is_open:
                 await self._ctx.transact(
                     channel_id,
                     self._ctx.account.start_close(channel_id, state),
                     lambda now: now.status is not ChannelStatus.OPEN,
                 )
             on_chain = await self._ctx.contract_state(channel_id)
-            await channel.apply(Dispute(on_chain.deadline_s))
+            await channel.apply(ending_of(on_chain))
             return on_chain.nonce
 
     async def on_channel_close(self, author: PeerId, body: bytes) -> bytes:
@@ -192,7 +197,7 @@ class Closer:
                 channel = await self._ctx.load_channel(channel_id)
                 if isinstance(channel.life.pending, SignedFinal):
                     return channel.life.pending
-                if channel.life.phase is Phase.DISPUTED:
+                if channel.life.phase in {Phase.DISPUTED, Phase.SETTLED}:
                     return None
                 await trio.sleep(self._ctx.poll_s)
         raise RequestTimeoutError(
@@ -210,6 +215,18 @@ class Closer:
         if not (wait or is_window_over):
             return None
         return await self._settler.settle_after_window(channel_id, wait=wait)
+
+
+def ending_of(on_chain: OnChainChannel) -> Dispute | StopSigning:
+    """Return the change that records a close on the chain."""
+    if _has_closed_cooperatively(on_chain):
+        return StopSigning()
+    return Dispute(on_chain.deadline_s)
+
+
+def _has_closed_cooperatively(on_chain: OnChainChannel) -> bool:
+    # Only a unilateral close sets a deadline.
+    return on_chain.status is ChannelStatus.SETTLED and not on_chain.deadline_s
 
 
 def newest_state(state: ChannelState, known_nonce: int) -> CosignedState:

@@ -14,11 +14,11 @@ from zerostate.errors import (
 from zerostate.evidence.channel import decode_state
 from zerostate.ids import ChannelId
 from zerostate.payment.chain import ChannelStatus, TxReceipt
-from zerostate.payment.channel.closure import newest_state
+from zerostate.payment.channel.closure import ending_of, newest_state
 from zerostate.payment.channel.context import ChannelContext, FundedChannel
 from zerostate.payment.channel.ledger import Ledger
 from zerostate.payment.channel.sync import compare
-from zerostate.payment.lifecycle import Dispute, Lifecycle, Phase
+from zerostate.payment.lifecycle import Lifecycle, Phase
 from zerostate.payment.state import ChannelState
 from zerostate.payment.store.rows import ChannelRow
 from zerostate.payment.watchtower.client import SubmissionCounts, WatchtowerClient
@@ -39,7 +39,7 @@ class Disputer:
             on_chain = await ctx.contract_state(channel_id)
             if on_chain.status not in {ChannelStatus.CLOSING, ChannelStatus.SETTLED}:
                 return None
-            await channel.apply(Dispute(on_chain.deadline_s))
+            await channel.apply(ending_of(on_chain))
             if on_chain.status is ChannelStatus.CLOSING:
                 await self._sync_in_flight(channel)
             state = newest_state(channel.state, on_chain.nonce)

@@ -15,7 +15,7 @@ from zerostate.payment.chain import (
     Closing,
     Withdrawn,
 )
-from zerostate.payment.channel.closure import GRACE_S, Closer
+from zerostate.payment.channel.closure import GRACE_S, Closer, ending_of
 from zerostate.payment.channel.context import ChannelContext, FundedChannel
 from zerostate.payment.channel.dispute import Disputer
 from zerostate.payment.channel.funding import Funder
@@ -24,7 +24,6 @@ from zerostate.payment.channel.settlement import Settler
 from zerostate.payment.channel.withdrawal import Withdrawer
 from zerostate.payment.lifecycle import (
     Abandon,
-    Dispute,
     Phase,
     SignedFinal,
     SignedWithdrawal,
@@ -193,8 +192,8 @@ class Inspector:
     async def inspect(self) -> None:
         """Inspect the channels that are due. Must not be called concurrently.
 
-        A channel that is closing on chain enters `Phase.DISPUTED`, which schedules its
-        maintenance.
+        A channel that is closing or settled on chain leaves `Phase.OPEN`, which schedules
+        its maintenance.
 
         Raises:
             ChainError: An RPC request failed; the next call resumes.
@@ -214,4 +213,4 @@ class Inspector:
         async with self._ctx.lock_channel(channel_id, urgent=True) as channel:
             if channel.life.phase in {Phase.OPENING, Phase.OPEN}:
                 _log.warning("%s is %s on the chain", channel_id, on_chain.status.name)
-                await channel.apply(Dispute())
+                await channel.apply(ending_of(on_chain))

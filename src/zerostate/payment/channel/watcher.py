@@ -21,7 +21,7 @@ from zerostate.payment.chain.follower import EventFollower
 from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.maintenance import Inspector, Maintenance, Operations
 from zerostate.payment.channel.settlement import ReorgMonitor
-from zerostate.payment.lifecycle import Dispute, LifecycleChange, RecordTransaction
+from zerostate.payment.lifecycle import Dispute, LifecycleChange, RecordTransaction, StopSigning
 from zerostate.payment.store.rows import Role, any_live, due_channels
 
 MAX_DUE: Final = 64
@@ -215,8 +215,10 @@ class Watcher:
     async def _record(self, channel_id: ChannelId, event: ChainEvent) -> None:
         async with self._ctx.lock_channel(channel_id, urgent=True) as channel:
             changes: list[LifecycleChange] = [RecordTransaction(event.tx_hash)]
-            if isinstance(event.fact, Closing | Challenged | Settled):
-                # This phase schedules maintenance until settlement, even after a crash.
+            # These phases schedule maintenance until settlement, even after a crash.
+            if isinstance(event.fact, Settled) and event.fact.cooperative:
+                changes.append(StopSigning())
+            elif isinstance(event.fact, Closing | Challenged | Settled):
                 changes.append(Dispute())
             await channel.apply(*changes)
 
