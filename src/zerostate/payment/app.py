@@ -62,6 +62,7 @@ async def open_channels(
         stack.push_async_callback(store.close)
         account = None if chain is None else Account(chain, tracer)
         ledger = Ledger(store, clock)
+        ledger.totals.load(await store.channels())
         yield ChannelManager(
             ChannelContext(party, ledger, counterparty, clock, account)
         )

@@ -20,17 +20,20 @@ from zerostate.payment.chain import TxReceipt
 from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.dispute import WatchtowerFeed
 from zerostate.payment.channel.funding import Opener
+from zerostate.payment.channel.funds import FundsReader
 from zerostate.payment.channel.handlers import ChannelHandlers
 from zerostate.payment.channel.ledger import load_row
-from zerostate.payment.channel.settlement import decode_settlement
+from zerostate.payment.channel.selection import ChannelSelector
 from zerostate.payment.channel.signatures import build_verdict, open_evidence
 from zerostate.payment.channel.stream import PaymentStream
+from zerostate.payment.channel.totals import ChannelTotals
 from zerostate.payment.lifecycle import Phase
 from zerostate.payment.model import (
     ChannelView,
     Payment,
     PaymentVerdict,
     Settlement,
+    decode_settlement,
 )
 from zerostate.payment.state import ChannelState
 from zerostate.payment.store.rows import ChannelRow, PaymentStatus
@@ -58,7 +61,21 @@ class ChannelManager(ChannelHandlers):
         )
         self._party: Final = ctx.party
         self._ledger: Final = ctx.ledger
-        self._opener: Final = Opener(ctx, self._operations.funder, self._payer.queue)
+        self._selector: Final = ChannelSelector(ctx, self._payer.queue)
+        self._funds: Final = FundsReader(ctx)
+        self._opener: Final = Opener(
+            ctx, self._operations.funder, self._selector, self._funds
+        )
+
+    @property
+    def funds(self) -> FundsReader | None:
+        """The reader of this peer's account; None without a chain."""
+        return self._funds if self._ctx.has_chain else None
+
+    @property
+    def totals(self) -> ChannelTotals:
+        """The amounts paid, earned and locked, by counterparty."""
+        return self._ledger.totals
 
     @property
     def address(self) -> EthAddress:
@@ -114,11 +131,13 @@ class ChannelManager(ChannelHandlers):
         """Check that `needed` can be paid to `peer_id` before incurring the debt.
 
         Succeeds if an open channel has a sufficient balance, or if the account covers
-        `deposit` for a new one (excluding gas). Nothing is reserved, so either may
-        change before the payment.
+        `needed`, and `deposit` and the gas for a new channel. An open channel that covers
+        its latest payment again needs neither gas nor a reachable chain. Nothing is
+        reserved, so the balances may change before the payment.
 
         Raises:
-            InsufficientBalanceError: The account has less than `deposit`.
+            InsufficientBalanceError: The account has less than `deposit` or `needed`.
+            InsufficientGasError: The account cannot pay for opening a channel.
             PaymentError: The deposit is out of range, or the channel limit is reached.
             ChainError: The RPC node does not respond.
             StoreError: The disk failed.
@@ -175,7 +194,8 @@ class ChannelManager(ChannelHandlers):
         unilaterally with the latest state, and settles after the challenge window.
 
         Args:
-            channel_id: A funded channel, in either role.
+            channel_id: A channel, in either role. An unfunded one is closed only if the
+                counterparty responds, and has no settlement.
             force: Close unilaterally without contacting the counterparty.
             wait: After a unilateral close, wait for the window to end and settle.
 
@@ -187,7 +207,7 @@ class ChannelManager(ChannelHandlers):
         Raises:
             ChannelNotFoundError: There is no such channel.
             ChannelNotFundedError: Its deposit is not on the chain.
-            PaymentError: The channel is unfunded.
+            P2PError: The counterparty of an unfunded channel did not agree.
             StaleStateError: The channel was restored from a backup and is not synced
                 yet.
             ChainError: The transaction failed or was rejected. The channel is frozen;
@@ -195,6 +215,20 @@ class ChannelManager(ChannelHandlers):
             StoreError: The disk failed.
         """
         return await self._operations.closer.close(channel_id, force=force, wait=wait)
+
+    async def close_used_up(self, peer_id: PeerId) -> None:
+        """Close the channels to the payee `peer_id` that are no longer needed.
+
+        These are the empty ones, and all but the one with the highest balance. A channel
+        with an unfinished payment is left for a later call. This returns before any
+        transaction is sent; `watch` settles the channels.
+
+        Raises:
+            P2PError: The payee of an unfunded channel did not agree.
+            StoreError: The disk failed.
+        """
+        for channel_id in await self._selector.used_up(peer_id):
+            await self._operations.closer.close_soon(channel_id)
 
     async def settle(self, channel_id: ChannelId) -> Settlement:
         """Settle a unilateral close after its window, and claim our share.
@@ -408,7 +442,7 @@ def view_of(row: ChannelRow) -> ChannelView:
         peer_id=row.peer_id,
         role=row.role.value,
         phase=phase.value,
-        funded=life is not None and phase is not Phase.OPENING,
+        funded=life is not None and life.was_funded,
         deposit=state.terms.deposit,
         deposit_payee=life.deposit_payee if life else zero,
         paid=state.balance_payee,

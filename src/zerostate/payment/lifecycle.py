@@ -1,7 +1,7 @@
 """Lifecycle of a funded channel: phases, final states and withdrawals.
 
 `advance` is the pure lifecycle half of `zerostate.payment.state.apply`. A channel
-without a `Lifecycle` is unfunded.
+without a `Lifecycle` is unfunded, and receives one only to mark it as closed.
 """
 
 from dataclasses import dataclass, replace
@@ -76,7 +76,10 @@ class Lifecycle:
     """A proposal that is awaiting the countersignature or on-chain confirmation."""
 
     send_unix_s: int | None = None
-    """Local time at which this peer submits `pending` to the chain; None means immediately."""
+    """Local time at which this peer submits `pending` to the chain; None means immediately.
+
+    A payer whose final state has not been countersigned by then closes unilaterally.
+    """
 
     window_end_s: int | None = None
     """In phase `DISPUTED`, the end of the challenge window in chain time."""

@@ -1,9 +1,11 @@
 """Public data types of the payment layer."""
 
+import json
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
+from zerostate.errors import StoreCorruptError
 from zerostate.ids import ChannelId, PeerId, TaskId
 from zerostate.units import Minor
 
@@ -56,6 +58,13 @@ class Settlement:
     """Id of the settlement's trace; empty if it was not traced."""
 
     span_id: str
+
+
+def decode_settlement(stored: str) -> Settlement:
+    try:
+        return Settlement(**json.loads(stored))
+    except (TypeError, ValueError) as exc:
+        raise StoreCorruptError(f"corrupt settlement record: {exc}") from exc
 
 
 @dataclass(frozen=True, slots=True)

@@ -186,6 +186,8 @@ class MemoryChain:
     is_reachable: bool = True
     has_events: bool = True
     behind_blocks: int = 0
+    quoted_gas_price_wei: int = 0
+    """The price that `gas_price_wei` returns; transactions are free anyway."""
     page_blocks: int = PAGE_BLOCKS
     dropped: dict[TxHash, None] = field(default_factory=dict)
     """Confirmed transactions found to be dropped since the last `vanished` call."""
@@ -214,6 +216,10 @@ class MemoryChain:
     async def balance(self, address: EthAddress) -> Minor:
         self._enter("balance")
         return Minor(self.blocks.state.wallets.get(address, 0))
+
+    async def gas_price_wei(self) -> int:
+        self._enter("gas_price_wei")
+        return self.quoted_gas_price_wei
 
     async def channel(
         self, channel_id: ChannelId, *, depth: int | None = None

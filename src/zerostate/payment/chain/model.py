@@ -218,6 +218,9 @@ class Chain(Protocol):
     async def balance(self, address: EthAddress) -> Minor:
         """Return an account's current balance in wei, excluding funds in channels."""
 
+    async def gas_price_wei(self) -> int:
+        """Return the maximum fee per unit of gas that a new transaction would offer."""
+
     async def channel(
         self, channel_id: ChannelId, *, depth: int | None = None
     ) -> OnChainChannel:

@@ -23,7 +23,8 @@ from zerostate.payment.chain import ChannelStatus, OnChainChannel
 from zerostate.payment.channel import signatures
 from zerostate.payment.channel.context import ChannelContext, FundedChannel
 from zerostate.payment.channel.payer import Payer
-from zerostate.payment.channel.settlement import Settler, decode_settlement
+from zerostate.payment.channel.settlement import Settler
+from zerostate.payment.channel.unfunded import UnfundedCloser, is_unfunded
 from zerostate.payment.contract import CosignedState, FinalState
 from zerostate.payment.lifecycle import (
     CounterSignPending,
@@ -33,13 +34,20 @@ from zerostate.payment.lifecycle import (
     SignPending,
     StopSigning,
 )
-from zerostate.payment.model import Settlement
+from zerostate.payment.model import Settlement, decode_settlement
 from zerostate.payment.state import ChannelState
 from zerostate.payment.store.rows import Role
 from zerostate.units import Minor
 
 GRACE_S: Final = 60
 """Time that the payee waits for the payer to submit a final state before doing so itself."""
+
+PATIENCE_S: Final = 600
+"""Time for which the close of a used-up channel waits for an absent payee.
+
+A restart of the payee must not cause a unilateral close, which costs more gas and locks
+the funds for the challenge window.
+"""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -52,10 +60,15 @@ class Closer:
         self._ctx = ctx
         self._payer = payer
         self._settler = settler
+        self._unfunded = UnfundedCloser(ctx, payer)
 
     async def close(
         self, channel_id: ChannelId, *, force: bool = False, wait: bool = False
     ) -> Settlement | None:
+        row = await self._ctx.ledger.stored(channel_id)
+        if is_unfunded(row):
+            await self._unfunded.close(row)
+            return None
         tracer = self._ctx.party.tracer
         final = None
         async with self._ctx.ledger.locks.hold(f"end {channel_id}"):
@@ -80,6 +93,33 @@ class Closer:
             if final is not None:
                 return await self._settler.settle_cooperatively(channel_id, final)
         return await self._after_start(channel_id, wait=wait)
+
+    async def close_soon(self, channel_id: ChannelId) -> None:
+        """As the payer, stop paying on a channel, and leave the transactions to maintenance."""
+        row = await self._ctx.ledger.stored(channel_id)
+        if is_unfunded(row):
+            await self._unfunded.close(row)
+            return
+        async with self._ctx.lock_channel(channel_id) as channel:
+            if channel.life.accepts_payments:
+                await self._sign_final(channel, self._ctx.now_unix_s() + PATIENCE_S)
+
+    async def close_cooperatively(self, channel_id: ChannelId) -> None:
+        """As the payer, obtain the payee's signature on the final state, and settle.
+
+        Raises:
+            P2PError: The payee did not respond or rejected the state.
+            ChainError: The transaction failed or was rejected.
+        """
+        tracer = self._ctx.party.tracer
+        async with self._ctx.ledger.locks.hold(f"end {channel_id}"):
+            channel = await self._ctx.load_channel(channel_id)
+            if channel.life.phase is not Phase.CLOSING:
+                return
+            with tracer.trace_close_channel(channel_id, channel.peer_id) as span:
+                final = await self._propose_final(channel_id)
+                tracer.record_close(span, nonce=final.final.nonce, cooperative=True)
+            await self._settler.settle_cooperatively(channel_id, final)
 
     async def start(self, channel_id: ChannelId) -> int:
         """Close unilaterally with the latest co-signed state, and return its nonce.
@@ -108,6 +148,8 @@ class Closer:
 
     async def on_channel_close(self, author: PeerId, body: bytes) -> bytes:
         channel_id, proposal = wire.decode_channel_close(body)
+        if not self._ctx.has_chain:
+            return await self._unfunded.on_channel_close(author, channel_id, proposal)
         async with self._ctx.lock_channel(channel_id, peer_id=author) as channel:
             channel.require(Role.PAYEE)
             channel.require_synced()
@@ -165,16 +207,7 @@ class Closer:
             channel.require_synced()
             signed = channel.life.pending
             if not isinstance(signed, SignedFinal):
-                await self._payer.finish_in_flight(channel.state)
-                await channel.reload()
-                final = FinalState(
-                    signatures.next_nonce(channel), channel.state.balance_payee
-                )
-                signed = SignedFinal(final, b"")
-                signed = replace(
-                    signed, payer_signature=signatures.sign(channel, signed)
-                )
-                await channel.apply(SignPending(signed))
+                signed = await self._sign_final(channel)
             if not signed.payee_signature:
                 body = wire.encode_channel_close(channel_id, signed)
                 reply = await self._ctx.request(
@@ -184,6 +217,17 @@ class Closer:
                 signed = signatures.with_payee(channel, signed, response)
                 await channel.apply(CounterSignPending(signed))
             return signed
+
+    async def _sign_final(
+        self, channel: FundedChannel, send_unix_s: int | None = None
+    ) -> SignedFinal:
+        await self._payer.finish_in_flight(channel.state)
+        await channel.reload()
+        final = FinalState(signatures.next_nonce(channel), channel.state.balance_payee)
+        signed = SignedFinal(final, b"")
+        signed = replace(signed, payer_signature=signatures.sign(channel, signed))
+        await channel.apply(SignPending(signed, send_unix_s))
+        return signed
 
     async def _request_final(self, channel: FundedChannel) -> SignedFinal | None:
         """As the payee, request a final state from the payer and wait for it."""

@@ -2,16 +2,16 @@
 
 import secrets
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final, final
 
 import trio
 
 from zerostate.errors import (
+    ChainUnreachableError,
     ChannelFrozenError,
-    ChannelNotFoundError,
     ChannelNotFundedError,
     InsufficientBalanceError,
+    InsufficientGasError,
     PaymentError,
     RemoteError,
 )
@@ -28,14 +28,15 @@ from zerostate.payment import wire
 from zerostate.payment.chain import ChannelStatus, OnChainChannel
 from zerostate.payment.chain.follower import EventFollower
 from zerostate.payment.channel.context import ChannelContext, FundedChannel
+from zerostate.payment.channel.funds import OPENING_GAS, Funds, FundsReader
 from zerostate.payment.channel.ledger import MAX_IN_MEMORY
+from zerostate.payment.channel.selection import ChannelSelector, UsableChannel
 from zerostate.payment.channel.signatures import counter_signed, proposed
 from zerostate.payment.config import MAX_TTL_S, MIN_TTL_S
 from zerostate.payment.contract import peer_hash
 from zerostate.payment.lifecycle import Fund, Lifecycle, Phase
-from zerostate.payment.queues import PaymentQueue
 from zerostate.payment.state import BindPayee, ChannelState, apply, new_channel
-from zerostate.payment.store.rows import PaymentStatus, Role
+from zerostate.payment.store.rows import Role
 from zerostate.units import NS_PER_S, Minor
 
 MIN_REMAINING_TTL_S: Final = MIN_TTL_S // 2
@@ -67,6 +68,8 @@ class Funder:
         self._ctx = ctx
         self._follower = follower
         self._on_funded = on_funded
+        self._funded_ns: dict[ChannelId, int] = {}
+        """Monotonic time at which each recent deposit was verified."""
 
     def new_lifecycle(
         self, deposit_payee: Minor, ttl_s: int | None
@@ -148,7 +151,11 @@ class Funder:
             channel.require(Role.PAYEE)
             if channel.life.phase is Phase.OPENING:
                 await self._follower.start(self._ctx.chain)
+                checked_ns = self._ctx.clock.monotonic_ns()
                 await self.check_funded(channel)
+                if len(self._funded_ns) >= MAX_IN_MEMORY:
+                    self._funded_ns.clear()
+                self._funded_ns[channel_id] = checked_ns
                 await channel.apply(Fund())
                 self._on_funded(author)
         return wire.encode_funded_seen(channel_id)
@@ -192,7 +199,14 @@ class Funder:
         unseen_ns = life.window_s * NS_PER_S // WINDOW_DIVISOR
         if caught_up_ns is not None and now_ns - caught_up_ns < unseen_ns:
             return
-        on_chain = await self._ctx.contract_state(channel_id)
+        try:
+            on_chain = await self._ctx.contract_state(channel_id)
+        except ChainUnreachableError:
+            # An outage may start before the follower has first read a new channel.
+            funded_ns = self._funded_ns.get(channel_id)
+            if funded_ns is not None and now_ns - funded_ns < unseen_ns:
+                return
+            raise
         if on_chain.status is ChannelStatus.UNKNOWN:
             raise ChannelNotFundedError(f"{channel_id} is no longer on the chain")
         if on_chain.status is not ChannelStatus.OPEN:
@@ -259,15 +273,18 @@ class Funder:
 @final
 class Opener:
     def __init__(
-        self, ctx: ChannelContext, funder: Funder, queue: PaymentQueue
+        self,
+        ctx: ChannelContext,
+        funder: Funder,
+        selector: ChannelSelector,
+        funds: FundsReader,
     ) -> None:
-        self._queue: Final = queue
         self._ctx: Final = ctx
         self._party: Final = ctx.party
         self._ledger: Final = ctx.ledger
         self._funder: Final = funder
-        self._known: Final[dict[PeerId, list[ChannelId]]] = {}
-        """The channels that the last query found, since every task needs one twice."""
+        self._selector: Final = selector
+        self._funds: Final = funds
 
     async def open_channel(
         self,
@@ -283,16 +300,19 @@ class Opener:
             raise PaymentError("a peer cannot open a channel with itself")
         async with self._ledger.locks.hold(peer_id):
             min_balance = deposit if needed is None else needed
-            state = await self._usable_channel(peer_id, min_balance)
-            if state is not None and _is_ready(state):
-                return state.channel_id
-            if state is None:
+            usable = await self._selector.covering(peer_id, min_balance)
+            if usable is not None and usable.is_ready:
+                return usable.state.channel_id
+            if usable is None:
                 await self._check_capacity(peer_id)
                 life = self._funder.new_lifecycle(deposit_payee, ttl_s)
                 state = new_channel(self._new_terms(peer_id, deposit), life)
+            else:
+                state = usable.state
             with self._party.tracer.trace_open_channel(peer_id, state.channel_id):
                 if not state.is_open:
                     await self._agree(state)
+                await self._selector.refresh(peer_id)
                 if state.life is not None:
                     async with self._ctx.lock_channel(state.channel_id) as channel:
                         await self._funder.fund(channel)
@@ -302,67 +322,58 @@ class Opener:
         self, peer_id: PeerId, deposit: Minor, *, needed: Minor
     ) -> None:
         self._party.check_deposit(deposit)
-        if await self._usable_channel(peer_id, needed) is not None:
+        channels = await self._selector.ranked(peer_id)
+        best = next((each for each in channels if each.is_ready), None)
+        if best is not None and self._suffices(best, needed):
             return
-        await self._check_capacity(peer_id)
+        is_opening = any(not each.is_ready for each in channels)
+        if not is_opening:
+            await self._check_capacity(peer_id)
         if not self._ctx.has_chain:
             return
-        chain = self._ctx.chain
-        balance = await chain.balance(self._party.key.address)
-        if balance < deposit:
+        try:
+            funds = await self._funds.read()
+        except ChainUnreachableError as exc:
+            raise ChainUnreachableError(
+                f"cannot pay {peer_id}: no open channel covers the task, and the chain "
+                f"is unreachable ({exc})"
+            ) from exc
+        # The deposit of an unfinished opening may already have left the account.
+        if not (is_opening and await self._has_deposited(channels[-1])):
+            self._check_funds(funds, deposit, needed)
+
+    async def _has_deposited(self, channel: UsableChannel) -> bool:
+        return _exists(await self._ctx.contract_state(channel.state.channel_id))
+
+    def _suffices(self, channel: UsableChannel, needed: Minor) -> bool:
+        """Return whether a task can start without a new channel being affordable now.
+
+        Most tasks cost far less than their maximum. One that exceeds the channel's balance
+        is paid from the account, at the latest when the chain is reachable again.
+        """
+        if channel.spendable >= needed:
+            return True
+        funds = self._funds.latest
+        return channel.covers_last_price and (funds is None or funds.balance >= needed)
+
+    def _check_funds(self, funds: Funds, deposit: Minor, needed: Minor) -> None:
+        has = f"account {self._party.key.address} has {funds.balance} wei"
+        if funds.balance < deposit:
             raise InsufficientBalanceError(
-                f"account {self._party.key.address} has {balance} wei, and a channel "
-                f"needs {deposit}; fund the account or set a smaller channel_deposit"
+                f"{has}, and a channel needs {deposit}; fund the account or set a "
+                "smaller channel_deposit"
             )
-
-    async def _usable_channel(
-        self, peer_id: PeerId, needed: Minor
-    ) -> ChannelState | None:
-        with suppress(ChannelNotFoundError):  # A rejected opening is deleted.
-            if state := await self._first_usable(self._known.get(peer_id, []), needed):
-                return state
-        rows = await self._ledger.store.channels(peer_id=peer_id, role=Role.PAYER)
-        if len(self._known) >= MAX_IN_MEMORY:
-            self._known.clear()
-        known = self._known[peer_id] = [
-            row.channel_id
-            for row in rows
-            if row.life is None or row.life.phase in _USABLE
-        ]
-        return await self._first_usable(known, needed)
-
-    async def _first_usable(
-        self, channel_ids: list[ChannelId], needed: Minor
-    ) -> ChannelState | None:
-        for channel_id in channel_ids:
-            # Do not lock: waiting for the in-flight state would make the caller miss
-            # the next batch.
-            state = await self._ledger.load(channel_id, Role.PAYER)
-            if self._is_usable(state) and await self._spendable(state) >= needed:
-                return state
-        return None
-
-    def _is_usable(self, state: ChannelState) -> bool:
-        life, config = state.life, self._party.config
-        if state.unsynced or state.terms.contract != config.contract:
-            return False
-        if life is None:
-            return not self._ctx.has_chain
-        # On an idle chain, a payee that has run for longer has a later chain time.
-        return (
-            life.phase is Phase.OPENING or life.accepts_payments
-        ) and self._ctx.chain_clock.latest_unix_s() < life.expires_unix_s
-
-    async def _spendable(self, state: ChannelState) -> Minor:
-        in_flight = state.proposed is not None
-        reserved = self._queue.reserved(state.channel_id, in_flight=in_flight)
-        if state.proposed is None or state.proposed.update.task_id is None:
-            return Minor(state.balance_payer - reserved)
-        payment = await self._ledger.store.payment(state.proposed.update.task_id)
-        if payment is not None and payment.status is PaymentStatus.REFUSED:
-            return Minor(0)
-        increment = state.proposed.update.net - state.balance_payee
-        return Minor(state.balance_payer - increment - reserved)
+        if funds.balance < needed:
+            raise InsufficientBalanceError(
+                f"{has}, and the task may cost {needed}; fund the account or set a "
+                "smaller price.max_total in the manifest"
+            )
+        gas_cost = funds.gas_cost(OPENING_GAS)
+        if funds.balance < deposit + gas_cost:
+            raise InsufficientGasError(
+                f"{has}, and a channel needs {deposit} and up to {gas_cost} for gas; "
+                "fund the account"
+            )
 
     async def _check_capacity(self, peer_id: PeerId) -> None:
         total, with_peer = await self._ledger.store.count_channels(peer_id)
@@ -370,7 +381,7 @@ class Opener:
         if total >= config.max_channels or with_peer >= config.max_channels_per_peer:
             raise PaymentError(
                 f"channel limit reached ({total} channels, {with_peer} with {peer_id}); "
-                "close the channels that are no longer needed"
+                "close them with zerostate channel close"
             )
 
     def _new_terms(self, peer_id: PeerId, deposit: Minor) -> ChannelTerms:
@@ -401,9 +412,6 @@ class Opener:
         await self._ledger.save(counter_signed(bound, opened), Role.PAYER)
 
 
-_USABLE: Final = frozenset({Phase.OPENING, Phase.OPEN})
-
-
 def _exists(channel: OnChainChannel) -> bool:
     return channel.status is not ChannelStatus.UNKNOWN
 
@@ -417,11 +425,6 @@ def _differences(state: ChannelState, life: Lifecycle, on_chain: OnChainChannel)
         "window": on_chain.window_s == life.window_s,
     }
     return ", ".join(name for name, is_same in same.items() if not is_same)
-
-
-def _is_ready(state: ChannelState) -> bool:
-    """Return whether the channel is ready to accept payments."""
-    return state.is_open and (state.life is None or state.life.phase is Phase.OPEN)
 
 
 def _opening(proposal: bytes, life: Lifecycle | None) -> wire.ChannelProposal:

@@ -158,8 +158,8 @@ class ChannelHandlers:
         Raises:
             WireError: The body is malformed.
             ChannelNotFoundError: `author` is not the payee of such a channel.
-            PaymentError: The channel is unfunded, `watch` is not running, or the payee
-                requests funds other than its own share.
+            PaymentError: `watch` is not running, or the payee requests funds other than
+                its own share or from an unfunded channel.
             OverloadedError: The queue is full, or already has a request for this channel.
         """
         return await self._watcher.on_channel_request(author, body)

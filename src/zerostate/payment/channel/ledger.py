@@ -23,6 +23,7 @@ from zerostate.evidence.channel import (
 )
 from zerostate.evidence.ethereum import recover
 from zerostate.ids import ChannelId, PeerId, TaskId
+from zerostate.payment.channel.totals import ChannelTotals
 from zerostate.payment.queues import KeyedLocks
 from zerostate.payment.state import (
     ChannelState,
@@ -72,6 +73,8 @@ class Ledger:
 
         self.on_saved: OnSaved = _ignore
         """Called after each write. Must be fast and must not raise."""
+
+        self.totals: Final = ChannelTotals()
 
         self._clock = clock
         self._cache: OrderedDict[ChannelId, _CacheEntry] = OrderedDict()
@@ -182,8 +185,7 @@ class Ledger:
         row = self._row(state, role)
         self._evict(state.channel_id)
         await self.store.settle(row, nonce, now_unix_ns=self._clock.wall_ns())
-        self._cache_put(state, row)
-        self.on_saved(state, row)
+        self._saved(state, row)
 
     async def mark_rejected(
         self,
@@ -239,8 +241,7 @@ class Ledger:
             )
         finally:
             self._being_replaced.pop(state.channel_id, None)
-        self._cache_put(state, row)
-        self.on_saved(state, row)
+        self._saved(state, row)
 
     async def _write_compared(
         self, state: ChannelState, row: ChannelRow, payments: Sequence[PaymentRow]
@@ -249,7 +250,11 @@ class Ledger:
         await self.store.save_compared(
             row, *payments, now_unix_ns=self._clock.wall_ns()
         )
+        self._saved(state, row)
+
+    def _saved(self, state: ChannelState, row: ChannelRow) -> None:
         self._cache_put(state, row)
+        self.totals.update(row, state.terms.deposit, state.balance_payee)
         self.on_saved(state, row)
 
     def _evict(self, channel_id: ChannelId) -> "_CacheEntry | None":

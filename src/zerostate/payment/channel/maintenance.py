@@ -147,6 +147,8 @@ class Maintenance:
             await self._settler.settle_after_window(channel.channel_id)
         elif on_chain.status is ChannelStatus.CLOSING and channel.role is Role.PAYEE:
             await self._disputer.dispute(channel.channel_id)
+        elif channel.role is Role.PAYER and not self._is_due(channel):
+            await self._closer.close_cooperatively(channel.channel_id)
         elif channel.role is Role.PAYER or (
             isinstance(channel.life.pending, SignedFinal) and self._is_due(channel)
         ):

@@ -13,7 +13,6 @@ from zerostate.errors import (
     ChainError,
     PaymentError,
     ReorganisedError,
-    StoreCorruptError,
     TransactionRevertedError,
 )
 from zerostate.ids import ChannelId, TaskId
@@ -32,7 +31,7 @@ from zerostate.payment.chain.confirmation import WATCHED_BLOCKS
 from zerostate.payment.chain.follower import find_event
 from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.lifecycle import Phase, Settle, SignedFinal
-from zerostate.payment.model import Settlement
+from zerostate.payment.model import Settlement, decode_settlement
 from zerostate.payment.store.rows import Role, any_live
 from zerostate.payment.tracing import MAX_LINKS, PaidTask
 from zerostate.telemetry import TraceCarrier
@@ -312,13 +311,6 @@ class Settler:
                 nonce = min(nonce, in_flight.update.nonce - 1)
             stored = json.dumps(asdict(settlement))
             await channel.settle(Settle(nonce, settlement.tx_hash, stored))
-
-
-def decode_settlement(stored: str) -> Settlement:
-    try:
-        return Settlement(**json.loads(stored))
-    except (TypeError, ValueError) as exc:
-        raise StoreCorruptError(f"corrupt settlement record: {exc}") from exc
 
 
 @final

@@ -21,7 +21,12 @@ from zerostate.payment.chain.follower import EventFollower
 from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.maintenance import Inspector, Maintenance, Operations
 from zerostate.payment.channel.settlement import ReorgMonitor
-from zerostate.payment.lifecycle import Dispute, LifecycleChange, RecordTransaction, StopSigning
+from zerostate.payment.lifecycle import (
+    Dispute,
+    LifecycleChange,
+    RecordTransaction,
+    StopSigning,
+)
 from zerostate.payment.store.rows import Role, any_live, due_channels
 
 MAX_DUE: Final = 64
@@ -109,6 +114,11 @@ class Watcher:
 
     async def on_channel_request(self, author: PeerId, body: bytes) -> bytes:
         request = wire.decode_channel_request(body)
+        if not self._ctx.has_chain and request.kind is wire.RequestKind.CLOSE:
+            # Without a chain, no loop runs, and a close takes a single request.
+            await self._ctx.ledger.load(request.channel_id, Role.PAYER, peer_id=author)
+            await self._maintenance.execute_request(request)
+            return wire.encode_channel_requested(request.channel_id)
         channel = await self._ctx.load_channel(request.channel_id, peer_id=author)
         channel.require(Role.PAYER)
         if not self._is_running:

@@ -167,6 +167,29 @@ def open_channel_ids(connection: sqlite3.Connection) -> tuple[ChannelId, ...]:
     return tuple(ChannelId(channel_id) for (channel_id,) in rows)
 
 
+def payable_channel_ids(
+    connection: sqlite3.Connection, peer_id: PeerId
+) -> list[ChannelId]:
+    """Return this peer's opening and open channels to the payee `peer_id`, oldest first."""
+    rows = connection.execute(
+        "SELECT channel_id FROM channels LEFT JOIN lifecycle USING (channel_id) "
+        "WHERE peer_id = ? AND role = 'payer' "
+        "AND ifnull(phase, 'open') IN ('opening', 'open') "
+        "ORDER BY created_unix_ns, channel_id",
+        (peer_id,),
+    )
+    return [ChannelId(channel_id) for (channel_id,) in rows]
+
+
+def has_running_task(connection: sqlite3.Connection, channel_id: ChannelId) -> bool:
+    """Return whether a task has only interim payments on the channel."""
+    ((exists,),) = connection.execute(
+        "SELECT EXISTS (SELECT 1 FROM payments WHERE channel_id = ? AND interim)",
+        (channel_id,),
+    )
+    return bool(exists)
+
+
 def any_live(connection: sqlite3.Connection) -> bool:
     """Return whether there is a funded channel that is not settled."""
     ((exists,),) = connection.execute(

@@ -27,7 +27,7 @@ from zerostate.payment.chain.model import (
 )
 from zerostate.payment.chain.node import LogReader
 from zerostate.payment.chain.sender import SenderContext, TransactionSender
-from zerostate.payment.chain.transactions import TxRequest
+from zerostate.payment.chain.transactions import TxRequest, initial_fees
 from zerostate.payment.contract import (
     CosignedState,
     FinalState,
@@ -83,6 +83,11 @@ class NodeChain:
 
     async def balance(self, address: EthAddress) -> Minor:
         return Minor(await self._node.balance(address))
+
+    async def gas_price_wei(self) -> int:
+        base_fee_wei = min((await self.head()).base_fee_wei, self._config.max_fee_wei)
+        tip_wei = await self._node.tip_wei()
+        return initial_fees(base_fee_wei, tip_wei, self._config).max_wei
 
     async def channel(
         self, channel_id: ChannelId, *, depth: int | None = None
