@@ -41,6 +41,7 @@ from zerostate.guild.transitions import (
     create_transition,
     sign_transition,
 )
+from zerostate.guild.turns import Turns
 from zerostate.ids import GuildId, PeerId, new_guild_id
 from zerostate.p2p import Message
 from zerostate.units import NS_PER_S
@@ -75,6 +76,7 @@ class Founder:
         self._me = context.identity.peer_id
         self._broadcaster = UpdateBroadcaster(context)
         self.formation: Final = GuildFormation(context)
+        self._turns = Turns()
         self._joins = RequestLimiter(context.clock, "joins")
         self._rejoins = RequestLimiter(
             context.clock, "rejoins", rate_per_s=REJOIN_RATE_PER_S, burst=REJOIN_BURST
@@ -150,18 +152,21 @@ class Founder:
 
     async def _on_join(self, message: Message) -> bytes:
         try:
-            return self._join(message)
+            return await self._join(message)
         except ZeroStateError as exc:
             exc.is_traced = exc.code not in LOST_RACE_CODES
             raise
 
-    def _join(self, message: Message) -> bytes:
+    async def _join(self, message: Message) -> bytes:
         self._joins.charge(message.author)
         body = parse(pb.Join(), message.body)
-        guild = self._context.find_created(parse_id(body.guild_id))
-        join = open_join(body.request)
-        if join.subject != message.author or join.request.guild_id != guild.guild_id:
+        guild_id, join = parse_id(body.guild_id), open_join(body.request)
+        if join.subject != message.author or join.request.guild_id != guild_id:
             raise GuildError("join request belongs to another peer or guild")
+        self._turns.note(join.member)
+        guild = self._context.find_created(guild_id)
+        await self._turns.wait(guild, join.member, self._context.peers.connected())
+        self._context.find_created(guild_id)  # it may have been dissolved meanwhile
         if guild.log.has_joined(message.author):
             self._rejoins.charge(message.author)
         if guild.membership.find(message.author) == join.member:

@@ -62,6 +62,9 @@ class Guild:
     passed_over: frozenset[PeerId] = frozenset()
     """During formation: peers that never count as satisfying `needs`."""
 
+    turn: tuple[PeerId, float] | None = None
+    """During formation: the worker that `Turns` waits for, and until when on the trio clock."""
+
     forming: ParentContext | None = None
     """Context of the ``guild.create`` span while it is open."""
 
