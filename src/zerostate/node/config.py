@@ -265,7 +265,7 @@ class NodeConfig(BaseModel):
 
     channel_deposit: Annotated[int, Field(gt=0)] = 1_000_000_000
     """Deposit that a requester puts into a new channel, in minor units. With a chain this
-    is real money; without one it is only a spending limit."""
+    is real money. A channel whose deposit is used up is replaced automatically."""
 
     chain: Annotated[dict[str, object] | None, Field(repr=False)] = None
     """The chain on which channels are funded: the ``url`` of a chain node, ``contract``,
