@@ -116,6 +116,14 @@ class ChannelSynchroniser:
             _logger.exception("failed to synchronise channels with %s", peer_id)
 
 
+async def close_used_up(channels: ChannelManager, payee: PeerId) -> None:
+    """Close the used-up channels to `payee`. After a failure, the next payment retries."""
+    try:
+        await channels.close_used_up(payee)
+    except ZeroStateError as exc:
+        _logger.warning("failed to close a used-up channel to %s: %s", payee, exc)
+
+
 @final
 class Payments:
     """The payment channels of a node and their counterparties. Use `open_payments`."""
@@ -146,17 +154,6 @@ class Payments:
         be rejected, and a payer does not retry a rejected payment.
         """
         self._ready.set()
-
-    async def reach_chain(self) -> None:
-        """Connect to the chain, if one is configured, ahead of its first use.
-
-        Connecting takes about a second of CPU time. A failure is logged, and the
-        connection is retried on demand.
-        """
-        try:
-            await self.channels.reach_chain()
-        except ZeroStateError as exc:
-            _logger.warning("failed to connect to the chain: %s", exc)
 
     def serve(self, peers: PeerNode) -> None:
         """Register the handlers for channel requests from other peers."""
@@ -205,9 +202,12 @@ async def open_payments(
     ) as channels:
         counterparties = await Counterparties.load(channels)
         channels.opened = counterparties.add
-        reconnections = ChannelSynchroniser(
-            channels.synchronise, counterparties.__contains__
-        )
+
+        async def catch_up(peer_id: PeerId) -> None:
+            await channels.synchronise(peer_id)
+            await close_used_up(channels, peer_id)
+
+        reconnections = ChannelSynchroniser(catch_up, counterparties.__contains__)
         payments = Payments(channels, counterparties, reconnections)
         payments.serve(peers)
         peers.relations.is_counterpart = counterparties.__contains__

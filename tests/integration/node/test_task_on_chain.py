@@ -178,7 +178,7 @@ async def test_task_and_each_settlement_have_separate_linked_traces(world):
 
 
 async def test_task_is_not_assigned_without_sufficient_funds(world):
-    price = {"base": 1, "per_gigafuel": 1, "max_total": FUNDS + 1}
+    price = {"base": 1, "per_gigafuel": FUNDS, "max_total": FUNDS + 1}
     report = await world.run(sha256_module(), manifest={"price": price})
 
     assert report.error_code == "insufficient_balance"

@@ -53,6 +53,17 @@ def parts_of(world, **overrides):
     )
 
 
+class Funds:
+    """Payments that can reach every executor, except those with an error in `errors`."""
+
+    def __init__(self):
+        self.errors = {}
+
+    async def require_means(self, executor, _manifest):
+        if executor in self.errors:
+            raise self.errors[executor]
+
+
 class EmptyPendingStore:
     """A pending task store that is always empty."""
 

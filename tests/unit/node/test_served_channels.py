@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from zerostate.errors import ChainUnreachableError, PaymentError
+from zerostate.errors import PaymentError
 from zerostate.node.channels import ChannelSynchroniser, Counterparties, Payments
 from zerostate.p2p import Message
 from zerostate.telemetry import TraceCarrier
@@ -23,7 +23,6 @@ class Channels:
     """Fake channel manager that echoes requests, or raises `failure`."""
 
     def __init__(self):
-        self.reached = 0
         self.failure = None
         self.failures = {"chain_unreachable": 2}
 
@@ -34,11 +33,6 @@ class Channels:
             return f"{name} {author} {body.decode()}".encode()
 
         return respond
-
-    async def reach_chain(self):
-        self.reached += 1
-        if self.failure is not None:
-            raise self.failure
 
 
 class Peers:
@@ -112,17 +106,6 @@ async def test_handler_error_is_propagated(autojump_clock, channels, payments):
 
     with pytest.raises(PaymentError, match="no"):
         await peers.handlers["channel_open"](message("x"))
-
-
-async def test_unreachable_chain_is_only_logged(
-    autojump_clock, caplog, channels, payments
-):
-    channels.failure = ChainUnreachableError("nobody is there")
-
-    await payments.reach_chain()
-
-    assert channels.reached == 1
-    assert "failed to connect to the chain: nobody is there" in caplog.text
 
 
 def test_stats_include_background_failures(payments):

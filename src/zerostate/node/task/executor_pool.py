@@ -31,6 +31,7 @@ from zerostate.node.task.bids import choose, fault_of, standing_bid
 from zerostate.node.task.cancellation import cancel_task
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.queue import INITIAL_BACKOFF_S, MAX_BACKOFF_S
+from zerostate.node.task.rotation import Rotation
 from zerostate.p2p.background import start_clean
 
 IDLE_S: Final = 2.0
@@ -100,12 +101,14 @@ class ExecutorPool:
         self,
         parts: RequesterContext,
         nursery: trio.Nursery,
+        rotation: Rotation,
         *,
         wanted: tuple[str, ...],
         needs: tuple[str, ...],
     ) -> None:
         self._parts: Final = parts
         self._nursery: Final = nursery
+        self._rotation: Final = rotation
         self._wanted: Final = wanted
         self._needs: Final = needs
         self._guild_id: GuildId | None = None
@@ -333,9 +336,8 @@ class ExecutorPool:
             for bid in eligible
             if self._executors.get(bid.executor, unused).is_free(now_s)
         )
-        ranked = choose(
-            free, self._parts.history.reliability, manifest, now_ns=0
-        ).ranked
+        ranking = choose(free, self._parts.history.reliability, manifest, now_ns=0)
+        ranked = self._rotation.reorder(ranking).ranked
         ordered = (*ranked, *eligible) or bids
         return list(dict.fromkeys(bid.executor for bid in ordered))
 

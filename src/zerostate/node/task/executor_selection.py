@@ -1,16 +1,18 @@
 """Executor selection, which moves on to other executors when one declines."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, final
 
 from zerostate.errors import (
+    ChainUnreachableError,
     ExecutorBusyError,
     GuildNotFormedError,
     ManifestError,
     NoExecutorError,
+    PaymentError,
     RemoteError,
     UnpaidTasksError,
     ZeroStateError,
@@ -28,8 +30,9 @@ from zerostate.node.task.check_records import Ballot
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.executor_pool import ExecutorPool
 from zerostate.node.task.proof import WITNESSES
-from zerostate.node.task.queue import QueueEntry, TaskQueue
+from zerostate.node.task.queue import QueueEntry, TaskQueue, code_of
 from zerostate.node.task.report import TaskReport, is_disk_refusal
+from zerostate.node.task.rotation import Rotation
 from zerostate.node.tracing import TaskSpanRecorder, untraced
 
 WANTED: Final = (EXECUTES, WITNESSES)
@@ -52,7 +55,7 @@ MAX_REFUSALS: Final = 16
 Peer ids are free to create, so the supply of candidates is unbounded.
 """
 
-_REFUSALS: Final = (ManifestError, NoExecutorError, RemoteError, UnpaidTasksError)
+_REFUSALS: Final = (ManifestError, NoExecutorError, PaymentError, RemoteError)
 """Errors specific to the executors that were tried; other executors may still accept."""
 
 MAX_TRACED_WAITS: Final = 2
@@ -112,6 +115,17 @@ class _Search:
         }
         self.guilds += 1
 
+    def restart_if(
+        self, is_transient: Callable[[ZeroStateError], bool]
+    ) -> ZeroStateError | None:
+        """Forget the rejections if one of them is transient, and return that one."""
+        refusals = (refusal for _, refusal in self.refused.values())
+        transient = next(filter(is_transient, refusals), None)
+        if transient is not None:
+            self.refused, self.seen, self.guilds = {}, set(), 0
+            self.last_refusal = None
+        return transient
+
     def can_retry(self, connected: Iterable[PeerId]) -> bool:
         """Return whether the retry limit allows another guild and an untried peer is connected."""
         return self.guilds < MAX_REFUSALS and not (
@@ -148,6 +162,7 @@ class ExecutorSelector:
         self._tracer: Final = parts.tracer
         self._payments: Final = parts.payments
         self._assignments: Final = assignments
+        self._rotation: Final = Rotation(parts.history)
         self._at_work: Final[list[PeerId]] = []
         self.queue: Final = TaskQueue(lambda: bool(self._at_work))
         self._auction: Final = Auction(parts, has_room=self._on_free_worker)
@@ -232,7 +247,7 @@ class ExecutorSelector:
             return None
         if needs not in self._pools:
             self._pools[needs] = ExecutorPool(
-                self._parts, nursery, wanted=_wanted(needs), needs=needs
+                self._parts, nursery, self._rotation, wanted=_wanted(needs), needs=needs
             )
         return self._pools[needs]
 
@@ -264,20 +279,50 @@ class ExecutorSelector:
                     search.waits += 1
                     await entry.decline(exc)
                     continue
-                if guild is None or not isinstance(exc, _REFUSALS):
+                if guild is not None and isinstance(exc, _REFUSALS):
+                    search.record(exc, guild, task)
+                elif exc is not search.last_refusal:
                     raise
-                search.record(exc, guild, task)
-                if not search.can_retry(self._peers.connected()):
-                    raise
+                await self._after_refusal(exc, guild, attempt, search, entry)
                 task.report.executor = executor
-                await attempt.progress(
-                    "task.declined", f"{exc}; searching for other executors"
-                )
             else:
                 if is_polling:
                     task.notes.untraced_guild(guild.guild_id)
                 await buffered.report(task.progress)
                 return AcceptedTask(guild, assignment)
+
+    async def _after_refusal(
+        self,
+        refusal: ZeroStateError,
+        guild: Membership | None,
+        task: Task,
+        search: _Search,
+        entry: QueueEntry,
+    ) -> None:
+        """Return when the task may try again, with other executors or after a wait.
+
+        Raises:
+            ZeroStateError: `refusal`, if no executor is left to try or to wait for.
+        """
+        if guild is not None and search.can_retry(self._peers.connected()):
+            text = f"{refusal}; searching for other executors"
+            await task.progress("task.declined", text)
+            return
+        # Only a job or an explicit queue timeout shows that the user expects to wait.
+        waits = entry.waits_for_absent() and (
+            entry.is_pooled or task.submission.waits_for_absent
+        )
+        delay = search.restart_if(self._is_payment_delayed) if waits else None
+        if delay is None:
+            raise refusal
+        search.waits += 1
+        await entry.back_off(delay)
+
+    def _is_payment_delayed(self, refusal: ZeroStateError) -> bool:
+        """Return whether a rejection lasts only until this node can pay again."""
+        if code_of(refusal) == UnpaidTasksError.code:
+            return len(self._parts.debts) > 0
+        return isinstance(refusal, ChainUnreachableError)
 
     async def _form(self, task: Task, search: _Search, entry: QueueEntry) -> Membership:
         """Form a guild that includes an executor that has not declined the task.
@@ -402,9 +447,8 @@ class ExecutorSelector:
         """Assign the task to the best bidder that accepts it."""
         report, files = task.report, await task.files.load()
         choice = await self._choose(guild, task, files, search)
-        # Do not assign work that cannot be paid for.
         best, pool = choice.ranked[0].executor, self._pool(task)
-        await self._payments.require_means(best, task.files.manifest.price)
+        self._rotation.record(best)
         assignment = await self._assignments.assign(
             guild.guild_id,
             files,
@@ -423,10 +467,9 @@ class ExecutorSelector:
         self, guild: Membership, task: Task, files: TaskFiles, search: _Search
     ) -> BidRanking:
         quarantined = self._parts.history.quarantined()
-        candidates = tuple(
-            member
-            for member in search.candidates(guild, task)
-            if member.peer_id not in quarantined
+        members = search.candidates(guild, task)
+        candidates = await self._payable(
+            [member for member in members if member.peer_id not in quarantined], task
         )
         task.notes.candidates(len(candidates))
         choice = await self._auction.choose(
@@ -436,6 +479,7 @@ class ExecutorSelector:
             task_id=task.report.task_id,
             refused=search.refused.values(),
         )
+        choice = self._rotation.reorder(choice)
         bids = len(choice.ranked)
         task.notes.bids(bids)
         if len(candidates) > 1:
@@ -444,6 +488,25 @@ class ExecutorSelector:
                 "bids.received", f"{bids} of {len(candidates)} bid; {best} is the best"
             )
         return choice
+
+    async def _payable(self, members: list[Member], task: Task) -> tuple[Member, ...]:
+        """Return the members that this node can pay for the task.
+
+        Raises:
+            PaymentError: It can pay none of them.
+        """
+        payable: list[Member] = []
+        errors: list[PaymentError] = []
+        for member in members:
+            try:
+                await self._payments.require_means(member.peer_id, task.files.manifest)
+            except PaymentError as exc:
+                errors.append(exc)
+            else:
+                payable.append(member)
+        if errors and not payable:
+            raise errors[0]
+        return tuple(payable)
 
 
 def _wanted(needs: tuple[str, ...]) -> tuple[str, ...]:

@@ -5,6 +5,7 @@ import logging
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Self, final
 
@@ -13,16 +14,19 @@ import trio
 from zerostate._base.backoff import Backoff
 from zerostate.clock import Clock
 from zerostate.errors import (
+    ChannelFrozenError,
     EvidenceError,
+    InsufficientBalanceError,
     ManifestError,
     PriceError,
     SignatureError,
     StoreCorruptError,
     ZeroStateError,
 )
-from zerostate.execution.manifest import PriceTerms
+from zerostate.execution.manifest import Manifest
 from zerostate.execution.signed_manifest import open_manifest
-from zerostate.ids import PeerId, TaskId
+from zerostate.ids import ChannelId, PeerId, TaskId
+from zerostate.node.channels import close_used_up
 from zerostate.node.storage.archive import (
     DEBT_NAME,
     MANIFEST_NAME,
@@ -34,7 +38,7 @@ from zerostate.node.storage.earnings import MAX_AGE_S
 from zerostate.node.task.report import AmountDue, PaymentReport
 from zerostate.node.task.transfer import try_connect
 from zerostate.p2p import PeerNode
-from zerostate.payment import ChannelManager, PaymentTracer
+from zerostate.payment import ChannelManager, Payment, PaymentTracer
 from zerostate.telemetry import TraceCarrier
 from zerostate.units import NS_PER_S, Minor
 
@@ -51,6 +55,9 @@ MAX_CONCURRENT: Final = 4
 One unreachable executor does not block the others, and a restart causes no burst of
 lookups.
 """
+
+MAX_CHANNELS_TRIED: Final = 3
+"""Channels to try for one payment; another payment or a close may take the chosen one."""
 
 PERMANENT_ERRORS: Final = (EvidenceError, ManifestError, PriceError, SignatureError)
 """Errors that are not retried."""
@@ -73,22 +80,22 @@ class TaskPayments:
     def __init__(
         self, channels: ChannelManager, *, tracer: PaymentTracer, deposit: Minor
     ) -> None:
-        """New channels are funded with `deposit`, or with a task's maximum price if higher."""
+        """New channels are funded with `deposit`.
+
+        A single price above it is paid through a channel of exactly that amount.
+        """
         self._channels: Final = channels
         self._tracer: Final = tracer
         self._deposit: Final = deposit
 
-    async def require_means(self, executor: PeerId, terms: PriceTerms) -> None:
+    async def require_means(self, executor: PeerId, manifest: Manifest) -> None:
         """Check that sufficient funds are available to pay `executor` before it starts.
 
         Raises:
             PaymentError: Funds or channel capacity are insufficient, or the chain is unreachable.
         """
-        max_total = Minor(terms.max_total)
-        if max_total:
-            await self._channels.require_means(
-                executor, max(self._deposit, max_total), needed=max_total
-            )
+        if most := manifest.price.price(manifest.limits.fuel):
+            await self._channels.require_means(executor, self._deposit, needed=most)
 
     async def pay(
         self,
@@ -112,15 +119,7 @@ class TaskPayments:
         with self._tracer.trace_payment_flow(
             owed.task_id, owed.executor, within=within
         ):
-            begun_on = await self._channels.begun_on(owed.task_id)
-            channel_id = begun_on or await self._channels.open_channel(
-                owed.executor,
-                max(self._deposit, owed.max_total),
-                needed=owed.max_total,
-            )
-            payment = await self._channels.pay(
-                channel_id, owed.due, task_id=owed.task_id, receipt=owed.receipt
-            )
+            payment = await self._transfer(owed)
             verdict = await self._channels.verify_payment(
                 payment,
                 receipt=owed.receipt,
@@ -134,6 +133,27 @@ class TaskPayments:
             on_paid(PaymentReport(paid_on, owed.due, payment.nonce, verified))
             if not verified:
                 raise SignatureError("; ".join(verdict.problems))
+            await close_used_up(self._channels, owed.executor)
+
+    async def _transfer(self, owed: AmountDue) -> Payment:
+        if begun_on := await self._channels.begun_on(owed.task_id):
+            return await self._pay_on(begun_on, owed)
+        for _ in range(MAX_CHANNELS_TRIED - 1):
+            channel_id = await self._channel_for(owed)
+            # Nothing was signed after either error.
+            with suppress(ChannelFrozenError, InsufficientBalanceError):
+                return await self._pay_on(channel_id, owed)
+        return await self._pay_on(await self._channel_for(owed), owed)
+
+    async def _channel_for(self, owed: AmountDue) -> ChannelId:
+        return await self._channels.open_channel(
+            owed.executor, max(self._deposit, owed.due), needed=owed.due
+        )
+
+    async def _pay_on(self, channel_id: ChannelId, owed: AmountDue) -> Payment:
+        return await self._channels.pay(
+            channel_id, owed.due, task_id=owed.task_id, receipt=owed.receipt
+        )
 
 
 async def _ignore_payment(_task_id: TaskId, _payment: PaymentReport) -> None:
@@ -253,6 +273,13 @@ class Debts:
         if await self._archive.read(task_id, DEBT_NAME) is not None:
             self._waiting.setdefault(task_id, _RetryState())
             self._is_due.set()
+
+    def retry_now(self) -> None:
+        """End the backoff of all debts, because the cause of their failure may be gone."""
+        for attempts in self._waiting.values():
+            if attempts.at_s != math.inf:
+                attempts.at_s, attempts.failures = 0.0, 0
+        self._is_due.set()
 
     async def run(self) -> None:
         """Retry outstanding payments with exponential backoff, until cancelled."""

@@ -151,9 +151,13 @@ class QueueEntry:
         """
         if not self.is_retryable(error):
             raise error
+        await self.back_off(error)
+
+    async def back_off(self, error: ZeroStateError) -> None:
+        """Like `decline`, for an error that the caller knows to be transient."""
         self._last_error = error
         self.line.width = 1
-        await self.report_queued(_code_of(error), str(error))
+        await self.report_queued(code_of(error), str(error))
         # Rate-limit retries, however often executors report a free worker.
         await trio.sleep(MIN_RETRY_DELAY_S)
         await self._wait_woken(trio.current_time() + self._backoff.next_s())
@@ -299,17 +303,18 @@ def _is_transient(error: ZeroStateError, *, expects_executor: bool) -> bool:
     executor that is running one of our tasks may be too busy to respond or not yet
     paid, and an absent one may return.
     """
-    code = _code_of(error)
+    code = code_of(error)
     if code in {ExecutorBusyError.code, OverloadedError.code}:
         return True
     return expects_executor and (code == UnpaidTasksError.code or _is_absence(error))
 
 
 def _is_absence(error: ZeroStateError) -> bool:
-    return _code_of(error) == GuildNotFormedError.code or is_no_response(error)
+    return code_of(error) == GuildNotFormedError.code or is_no_response(error)
 
 
-def _code_of(error: ZeroStateError) -> str:
+def code_of(error: ZeroStateError) -> str:
+    """Return the code of an error, or of the remote error that it reports."""
     return error.remote_code if isinstance(error, RemoteError) else error.code
 
 

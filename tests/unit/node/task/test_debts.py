@@ -301,3 +301,18 @@ def test_from_bytes_rejects_invalid_debt(data):
 def test_amount_due_follows_terms_and_receipt():
     receipt = sealed_receipt(new_task_id(), 10)
     assert AmountDue.by(receipt, TERMS).due == Minor(10)
+
+
+async def test_retry_now_ends_the_backoff(autojump_clock):
+    requester = Requester()
+    debts = requester.start(ChainUnreachableError("down"))
+    owed = await requester.owe()
+    await requester.keep_debt(debts, owed)
+    with pytest.raises(ChainUnreachableError):
+        await debts.pay(owed, print)
+
+    with trio.move_on_after(1):
+        debts.retry_now()
+        await debts.run()
+
+    assert requester.deferred_payments == [(owed.task_id, 10)]

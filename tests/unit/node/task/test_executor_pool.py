@@ -2,14 +2,18 @@
 
 from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 import trio
 
 from kit.guild.world import id_of, open_guild_world
-from kit.node.assignments import FILES, EmptyPendingStore, parts_of
-from zerostate.errors import ExecutorBusyError, GuildNotFormedError, NoExecutorError
+from kit.node.assignments import FILES, EmptyPendingStore, Funds, parts_of
+from zerostate.errors import (
+    ChainUnreachableError,
+    ExecutorBusyError,
+    GuildNotFormedError,
+    NoExecutorError,
+)
 from zerostate.ids import new_task_id
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.history import ExecutorHistory
@@ -36,13 +40,15 @@ class Pool:
     def __init__(self, world, nursery):
         self.world = world
         self.behaviour = {}
+        self.funds, self.debts = Funds(), []
         self.history = ExecutorHistory()
         self.tracer = NodeTracer(world.recorder.provider)
         parts = parts_of(
             world,
             history=self.history,
             pending=EmptyPendingStore(),
-            payments=SimpleNamespace(require_means=ignore),
+            payments=self.funds,
+            debts=self.debts,
             tracer=self.tracer,
             background=nursery,
         )
@@ -259,3 +265,49 @@ async def test_task_waiting_for_only_executor_finds_another_in_dht(autojump_cloc
         id_of("local"),
         id_of("far"),
     ]
+
+
+async def test_task_of_job_goes_to_an_executor_that_can_be_paid(autojump_clock):
+    async with open_pool(unpaid=WASM, paid=WASM) as pool:
+        pool.funds.errors[id_of("unpaid")] = ChainUnreachableError("down")
+        pool.world.guilds["paid"].join_last_if(lambda: True)
+        accepted, _ = await pool.find()
+    assert accepted.assignment.executor == id_of("paid")
+
+
+@pytest.mark.parametrize("cause", ["chain", "debts"])
+async def test_task_of_job_waits_until_the_node_can_pay_again(autojump_clock, cause):
+    async def recover():
+        await trio.sleep(100)
+        pool.funds.errors.clear()
+        pool.behaviour.clear()
+
+    async with open_pool(only=WASM) as pool, trio.open_nursery() as nursery:
+        pool.history.record(id_of("only"), "completed")
+        if cause == "chain":
+            pool.funds.errors[id_of("only")] = ChainUnreachableError("down")
+        else:
+            pool.behaviour["only"] = "unpaid_tasks"
+            pool.debts.append("task")
+        nursery.start_soon(recover)
+        accepted, _ = await pool.find(queue_s=600)
+    assert accepted.assignment.executor == id_of("only")
+
+
+async def test_wait_for_the_chain_ends_with_the_queue_timeout(autojump_clock):
+    async with open_pool(only=WASM) as pool:
+        pool.funds.errors[id_of("only")] = ChainUnreachableError("down")
+        with pytest.raises(ChainUnreachableError):
+            await pool.find(queue_s=60, waits_for_absent=True)
+
+
+async def test_consecutive_tasks_alternate_between_equal_executors(autojump_clock):
+    executors = []
+    async with open_pool(b=WASM, c=WASM) as pool:
+        for _ in range(6):
+            accepted, task = await pool.find()
+            executors.append(accepted.assignment.executor)
+            with pool.selector.at_work(accepted, task):
+                pool.history.record(executors[-1], "completed")
+                await trio.sleep(1)
+    assert executors.count(id_of("b")) == 3

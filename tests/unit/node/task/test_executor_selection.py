@@ -1,5 +1,6 @@
 """Executor selection in virtual time: falling back to other executors after a rejection."""
 
+from collections import Counter
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -7,8 +8,13 @@ import pytest
 import trio
 
 from kit.guild.world import id_of, open_guild_world
-from kit.node.assignments import FILES, EmptyPendingStore, parts_of
-from zerostate.errors import ManifestError, NoExecutorError
+from kit.node.assignments import FILES, EmptyPendingStore, Funds, parts_of
+from zerostate.errors import (
+    ChainUnreachableError,
+    InsufficientBalanceError,
+    ManifestError,
+    NoExecutorError,
+)
 from zerostate.ids import new_task_id
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.history import ExecutorHistory
@@ -26,11 +32,6 @@ def priced_at(base):
     return {**ANY_PRICE, "price_base": base, "price_per_gigafuel": 0}
 
 
-class UnlimitedFunds:
-    async def require_means(self, _executor, _terms):
-        """Every executor can be paid."""
-
-
 class Network:
     """Requester "a", and executors that accept once their `refusals` are used up."""
 
@@ -38,11 +39,12 @@ class Network:
         self.world = world
         self.refusals = {}
         self.stages = []
+        self.funds, self.history = Funds(), ExecutorHistory()
         parts = parts_of(
             world,
-            history=ExecutorHistory(),
+            history=self.history,
             pending=EmptyPendingStore(),
-            payments=UnlimitedFunds(),
+            payments=self.funds,
         )
         self.harness = executor_selection.ExecutorSelector(
             parts, Assignments(parts, late=None)
@@ -82,6 +84,26 @@ class Network:
                 submission, FILES, progress, report, TaskSpanRecorder(span)
             )
             return await self.harness.find(self.task)
+
+    async def run(self, members=1):
+        """Complete a task, and return the name of its executor."""
+        accepted = await self.find(members)
+        executor = accepted.assignment.executor
+        with self.harness.at_work(accepted, self.task):
+            self.history.record(executor, "completed")
+        await trio.sleep(2)  # the others' requests arrive, within their rate limits
+        return next(name for name in self.world.offers if id_of(name) == executor)
+
+    def delay(self, name, delay_s):
+        """Let a peer's requests to join arrive later than the others'."""
+        peer = self.world.peers[name]
+        request = peer.request
+
+        async def delayed(*arguments, **options):
+            await trio.sleep(delay_s)
+            return await request(*arguments, **options)
+
+        peer.request = delayed
 
     @property
     def guilds(self):
@@ -203,3 +225,51 @@ async def test_search_stops_after_max_refusals(autojump_clock, monkeypatch):
     async with open_network(**dict.fromkeys("bcd", priced_at(101))) as network:
         with pytest.raises(NoExecutorError, match="none of 2 "):
             await network.find()
+
+
+@pytest.mark.parametrize("error", [ChainUnreachableError, InsufficientBalanceError])
+async def test_task_goes_to_an_executor_that_can_be_paid(autojump_clock, error):
+    async with open_network(unpaid=ANY_PRICE, paid=ANY_PRICE) as network:
+        network.funds.errors[id_of("unpaid")] = error("no channel")
+        network.joins_late("paid")
+
+        assert await network.run() == "paid"
+
+
+async def test_task_fails_if_no_executor_can_be_paid(autojump_clock):
+    async with open_network(b=ANY_PRICE, c=ANY_PRICE) as network:
+        await network.run()
+        network.funds.errors = {id_of(n): ChainUnreachableError("down") for n in "bc"}
+        started_s = trio.current_time()
+
+        with pytest.raises(ChainUnreachableError):
+            await network.find()
+
+        assert trio.current_time() - started_s < 1
+
+
+async def test_single_tasks_are_spread_over_equal_executors(autojump_clock):
+    names = "bcdefg"
+    async with open_network(**dict.fromkeys(names, ANY_PRICE)) as network:
+        for place, name in enumerate(names):
+            network.delay(name, place * 0.02)
+
+        counts = Counter([await network.run() for _ in range(18)])
+
+    assert counts == dict.fromkeys(names, 3)
+
+
+async def test_nearest_executor_does_not_yield_to_one_with_another_price(
+    autojump_clock,
+):
+    async with open_network(near=priced_at(5), far=priced_at(6)) as network:
+        network.delay("far", 0.02)
+
+        assert {await network.run() for _ in range(4)} == {"near"}
+
+
+async def test_busy_executor_misses_its_turn(autojump_clock):
+    async with open_network(idle=ANY_PRICE, busy=ANY_PRICE) as network:
+        network.joins_late("busy")
+
+        assert {await network.run() for _ in range(4)} == {"idle"}
