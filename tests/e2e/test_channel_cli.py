@@ -299,7 +299,7 @@ def test_restored_store_syncs_state_from_counterparty(network):
 
 
 @pytest.mark.slow
-def test_unfunded_channel_is_listed_and_cannot_be_closed(tmp_path):
+def test_unfunded_channel_is_listed_and_closed(tmp_path):
     network = Network(tmp_path)
     network.paid = {}
     network.save("alice", listen=["/ip4/127.0.0.1/tcp/0"])
@@ -309,7 +309,7 @@ def test_unfunded_channel_is_listed_and_cannot_be_closed(tmp_path):
         code, output, _ = network.run("channel", "show", channel_id)
         assert code == 0
         assert "Phase      open (unfunded)" in output
-        code, output, errors = network.run("channel", "close", channel_id, "--json")
-        assert code == 1
-        assert json.loads(output)["error"]["code"] == "payment"
-        assert "is an unfunded channel" in errors
+        code, output, _ = network.run("channel", "close", channel_id)
+        assert code == 0
+        assert "Phase      settled (unfunded)" in output
+        assert network.pay() != channel_id

@@ -21,6 +21,7 @@ from zerostate.guild import (
     GuildTracer,
     open_guilds,
 )
+from zerostate.node.account import AccountMonitor
 from zerostate.node.channels import open_payments
 from zerostate.node.config import NodeConfig
 from zerostate.node.control.node import NON_CANCELLABLE, Commands
@@ -179,7 +180,7 @@ async def _serve(
                 await local.wait_started()
             await nursery.start(server.serve)
             await on_ready(ReadyInfo(layers.peers, ops_url))
-            start_clean(nursery, layers.payments.reach_chain)
+            start_clean(nursery, supervise, "reading the account", layers.account.run)
             start_clean(nursery, supervise, "paying debts", layers.debts.run)
             start_clean(nursery, recovery.run)
             start_clean(nursery, supervise, "expiring evidence", layers.archive.run)
@@ -380,6 +381,7 @@ async def open_layers(
             archive=archive,
             pending=parts.pending,
             payments=payments,
+            account=AccountMonitor(channels, config.channel_deposit, debts.retry_now),
             debts=debts,
             earnings=earnings,
             executing=executor.executing if executor else None,

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from zerostate.clock import Clock
 from zerostate.guild import GuildService
 from zerostate.ids import PeerId
+from zerostate.node.account import AccountMonitor
 from zerostate.node.channels import Payments
 from zerostate.node.duplicates import DuplicateIdentities
 from zerostate.node.group.service import Group
@@ -43,6 +44,9 @@ class Layers:
     pending: PendingTaskStore
 
     payments: Payments
+
+    account: AccountMonitor
+    """The caller must start `AccountMonitor.run`."""
 
     debts: Debts
     """Outstanding payments for submitted tasks. The caller must start `Debts.run`."""

@@ -7,6 +7,7 @@ from typing import Annotated, Final, NamedTuple
 
 import typer
 
+from zerostate.cli.node.balance import balance_lines
 from zerostate.cli.node.client import NodeOption, call_node, show_from_node
 from zerostate.cli.options import Json, Verbose
 from zerostate.cli.output import Response, print_notes, print_response
@@ -14,6 +15,7 @@ from zerostate.cli.parameters import argument, option
 from zerostate.cli.progress import Progress
 from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns, format_age
+from zerostate.errors import PaymentError
 from zerostate.jobs.node_lookup import RESPONSE_TIMEOUT_S
 from zerostate.units import NS_PER_S
 
@@ -24,9 +26,14 @@ It allows for three transactions of ten minutes each
 (`zerostate.payment.chain.ChainConfig.confirm_timeout_s`).
 """
 
+BALANCE_TIMEOUT_S: Final = 60.0
+"""Timeout for reading the account, which lets the node report a silent chain first."""
+
 channel_app = typer.Typer(help="Manage the payment channels of a running node.")
 
-ChannelId = Annotated[str, argument("ID", "Channel id: 0x and 64 hex digits.")]
+_ID_HELP: Final = "Channel id: 0x and 64 hex digits."
+
+ChannelId = Annotated[str, argument("ID", _ID_HELP)]
 
 _PEER_TAIL_CHARS: Final = 8
 """Peer ids share a common prefix, so tables show their suffix."""
@@ -41,6 +48,27 @@ def list_channels(
 ) -> int:
     """List a node's channels, oldest first."""
     return show_from_node(node, "channel_list", {}, _list_lines, as_json=as_json)
+
+
+@channel_app.command("balance")
+def show_balance(
+    *,
+    node: NodeOption = None,
+    as_json: Json = False,
+    _verbose: Verbose = False,
+) -> int:
+    """Show the account's balance, the locked deposits, and the amounts per peer.
+
+    Amounts are in the currency's smallest unit, and include settled channels.
+    """
+    return show_from_node(
+        node,
+        "channel_balance",
+        {},
+        balance_lines,
+        as_json=as_json,
+        timeout_s=BALANCE_TIMEOUT_S,
+    )
 
 
 @channel_app.command("show")
@@ -58,8 +86,11 @@ def show_channel(
 
 @channel_app.command("close")
 def close_channel(
-    channel_id: ChannelId,
+    channel_id: Annotated[str | None, argument("[ID]", _ID_HELP)] = None,
     *,
+    close_all: Annotated[
+        bool, option("--all", "Close all of the node's channels.")
+    ] = False,
     force: Annotated[
         bool, option("--force", "Close without the counterparty's signature.")
     ] = False,
@@ -74,11 +105,16 @@ def close_channel(
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Close a channel and wait until it is settled.
+    """Close a channel, or all of them, and wait for the settlement.
 
     If the counterparty does not sign, the node settles the channel automatically after
     the dispute window. Ctrl-C stops only this command.
     """
+    if close_all == (channel_id is not None):
+        raise typer.BadParameter("specify either ID or --all")
+    if channel_id is None:
+        closing = _close_all(node, force=force, wait=wait)
+        return print_response(closing, _close_all_lines, as_json=as_json)
     closing = _close(node, channel_id, force=force, wait=wait)
     return print_response(closing, _close_lines, as_json=as_json)
 
@@ -184,6 +220,10 @@ class _Channels(NamedTuple):
     channels: tuple[ChannelEntry, ...]
 
 
+class _Errors(NamedTuple):
+    errors: dict[str, str]
+
+
 def table(channels: Sequence[ChannelEntry], *, now_unix_ns: int) -> Iterator[str]:
     if not channels:
         yield "No channels."
@@ -265,13 +305,40 @@ async def _close(
         )
 
 
+async def _close_all(node: Path | None, *, force: bool, wait: bool) -> Response:
+    listed = await call_node(node, "channel_list", {}, timeout_s=RESPONSE_TIMEOUT_S)
+    pending = [each for each in _channels(listed) if not each.is_settled]
+    window_s = max((each.window_s for each in pending if wait), default=0)
+    progress = Progress()
+    with progress.shown():
+        progress.doing("closing all channels")
+        response = await call_node(
+            node,
+            "channel_close_all",
+            {"force": force, "wait": wait},
+            timeout_s=CHAIN_TIMEOUT_S * max(1, len(pending)) + window_s,
+        )
+    if errors := parse_response(_Errors, response, "a list of errors").errors:
+        channel_id, reason = next(iter(errors.items()))
+        raise PaymentError(
+            f"{len(errors)} of {len(_channels(response))} channels could not be closed;"
+            f" {channel_id}: {reason}"
+        ).with_hint("the others are closed; run the command again to retry")
+    return response
+
+
+def _channels(response: Response) -> tuple[ChannelEntry, ...]:
+    return parse_response(_Channels, response, "a list of channels").channels
+
+
 def _channel(response: Response) -> ChannelEntry:
     return parse_response(ChannelEntry, response, "a channel")
 
 
 def _list_lines(response: Response) -> Iterable[str]:
-    channels = parse_response(_Channels, response, "a list of channels").channels
-    return table(channels, now_unix_ns=time.time_ns())
+    if omitted := response.get("omitted"):
+        print_notes([f"older settled channels are not listed: {omitted}"])
+    return table(_channels(response), now_unix_ns=time.time_ns())
 
 
 def _show_lines(response: Response) -> Iterable[str]:
@@ -284,6 +351,16 @@ def _close_lines(response: Response) -> Iterable[str]:
         pending = "the node will settle it after the dispute window, if it is running"
         print_notes([f"not settled yet: {pending}"])
     return details(channel, now_unix_ns=time.time_ns())
+
+
+def _close_all_lines(response: Response) -> Iterable[str]:
+    channels = _channels(response)
+    if not channels:
+        return ["No open channels."]
+    if waiting := sum(each.phase == "disputed" for each in channels):
+        pending = "the node will settle them after the dispute window, if it is running"
+        print_notes([f"{waiting} of {len(channels)} not settled yet: {pending}"])
+    return table(channels, now_unix_ns=time.time_ns())
 
 
 def _dispute_lines(response: Response) -> Iterable[str]:

@@ -1,12 +1,12 @@
 """Control API methods for payment channels."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict
 from typing import Final, final
 
 import trio
 
-from zerostate.errors import InvalidQueryError
+from zerostate.errors import ChannelNotFundedError, InvalidQueryError, ZeroStateError
 from zerostate.evidence.channel_update import MAX_AMOUNT
 from zerostate.ids import ChannelId, parse_channel_id
 from zerostate.node.control.server import (
@@ -20,11 +20,18 @@ from zerostate.node.progress import Progress
 from zerostate.p2p.background import open_background, start_clean
 from zerostate.payment import ChannelManager
 from zerostate.payment.chain import TxReceipt
+from zerostate.payment.lifecycle import Phase
 from zerostate.payment.model import ChannelView
 from zerostate.units import Minor
 
 POLL_INTERVAL_S: Final = 0.5
 """Interval for polling a channel that is closing."""
+
+MAX_LISTED_SETTLED: Final = 500
+"""Maximum settled channels in a list. They accumulate, and a response is limited to 1 MiB."""
+
+MAX_CONCURRENT_CLOSES: Final = 16
+"""Channels that are closed concurrently, so that their confirmations overlap."""
 
 
 @final
@@ -41,14 +48,21 @@ class ChannelCommands:
             "channel_list": self.list,
             "channel_show": self.show,
             "channel_close": self.close,
+            "channel_close_all": self.close_all,
             "channel_dispute": self.dispute,
             "channel_withdraw": self.withdraw,
         }
 
     async def list(self, _params: Params, _progress: Progress) -> Mapping[str, object]:
-        """Return all channels, oldest first; see `ChannelView`."""
+        """Return the channels, oldest first; see `ChannelView`.
+
+        ``omitted`` counts the settled ones beyond the newest `MAX_LISTED_SETTLED`.
+        """
         views = await self._channels.views()
-        return {"channels": [self._as_json(view) for view in views]}
+        settled = [view.channel_id for view in views if view.phase == Phase.SETTLED]
+        omitted = set(settled[:-MAX_LISTED_SETTLED])
+        listed = (view for view in views if view.channel_id not in omitted)
+        return {"channels": [*map(self._as_json, listed)], "omitted": len(omitted)}
 
     async def show(self, params: Params, _progress: Progress) -> Mapping[str, object]:
         return self._as_json(await self._channels.view(_channel_id(params)))
@@ -81,6 +95,44 @@ class ChannelCommands:
         if failures:
             raise failures[0]
         return self._as_json(await self._channels.view(channel_id))
+
+    async def close_all(
+        self, params: Params, _progress: Progress
+    ) -> Mapping[str, object]:
+        """Close all unsettled channels like `close`, and return their states.
+
+        ``errors`` has the reason for each channel that could not be closed.
+        """
+        force, wait = flag(params, "force"), flag(params, "wait")
+        views = await self._channels.views()
+        pending = [view.channel_id for view in views if view.phase != Phase.SETTLED]
+        errors = await self._close_each(pending, force=force, wait=False)
+        if wait:
+            # Only now, so that all challenge windows run concurrently.
+            started = [each for each in pending if each not in errors]
+            errors |= await self._close_each(started, force=force, wait=True)
+        channels = [self._as_json(await self._channels.view(each)) for each in pending]
+        return {"channels": channels, "errors": errors}
+
+    async def _close_each(
+        self, channel_ids: Iterable[ChannelId], *, force: bool, wait: bool
+    ) -> dict[ChannelId, str]:
+        errors: dict[ChannelId, str] = {}
+        limiter = trio.CapacityLimiter(MAX_CONCURRENT_CLOSES)
+
+        async def close(channel_id: ChannelId) -> None:
+            async with limiter:
+                try:
+                    await self._channels.close(channel_id, force=force, wait=wait)
+                except ChannelNotFundedError:
+                    pass  # only proposed, so it locks nothing
+                except ZeroStateError as exc:
+                    errors[channel_id] = str(exc)
+
+        async with trio.open_nursery() as nursery:
+            for channel_id in channel_ids:
+                start_clean(nursery, close, channel_id)
+        return errors
 
     async def dispute(
         self, params: Params, _progress: Progress

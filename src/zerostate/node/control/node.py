@@ -8,6 +8,7 @@ import trio
 
 from zerostate.errors import InvalidQueryError
 from zerostate.node.config import NodeConfig
+from zerostate.node.control.balance import BalanceCommands
 from zerostate.node.control.channels import ChannelCommands
 from zerostate.node.control.group import GroupCommands
 from zerostate.node.control.guilds import GuildCommands
@@ -29,6 +30,7 @@ NON_CANCELLABLE: Final = frozenset(
         "peer_unban",
         "guild_leave",
         "channel_close",
+        "channel_close_all",
         "channel_dispute",
         "channel_withdraw",
     }
@@ -73,6 +75,7 @@ class Commands:
             **self._tasks.methods(),
             **JobCommands(layers, self._tasks, tracer, trace_url).methods(),
             **ChannelCommands(layers.payments.channels, trace_url).methods(),
+            **BalanceCommands(layers).methods(),
         }
 
     async def info(self, params: Params, _progress: Progress) -> Mapping[str, object]:
@@ -81,7 +84,7 @@ class Commands:
         ``peer_names`` has the names in the private group, or else those that executors claim.
         A short job ends before those arrive, so ``wait_for_names`` waits for them.
         ``suspects`` are the executors that have recently failed a spot check.
-        ``warnings`` name the identities that several running peers use.
+        ``warnings`` name the identities that several running peers use, and a low balance.
         """
         group = self._layers.group
         if group is None and params.get("wait_for_names"):
@@ -94,7 +97,10 @@ class Commands:
             "spot_check_by": self._config.spot_check_by,
             "suspects": sorted(self._layers.requester.suspects()),
             "peer_names": self._layers.peer_names(),
-            "warnings": self._layers.duplicates.warnings(),
+            "warnings": [
+                *self._layers.duplicates.warnings(),
+                *self._layers.account.warnings(),
+            ],
         }
 
     async def connect(

@@ -37,6 +37,7 @@ def _guilds(snapshot: StatusSnapshot) -> dict[str, object]:
 def _payments(snapshot: StatusSnapshot) -> dict[str, object]:
     return {
         "debts": snapshot.debts,
+        "warnings": list(snapshot.account.warnings) if snapshot.account else [],
         "unpaid": None if snapshot.unpaid is None else _unpaid(snapshot.unpaid),
         "unwanted": None if snapshot.unpaid is None else snapshot.unpaid.unwanted,
         "counters": dict(snapshot.payment_counts),

@@ -15,6 +15,7 @@ from prometheus_client.registry import Collector
 from typing_extensions import override
 
 import zerostate
+from zerostate.node.account import AccountStatus
 from zerostate.node.ops.status_snapshot import NodeStatus, StatusSnapshot
 from zerostate.p2p.health import ROUND_TRIP_BOUNDS_S
 from zerostate.telemetry.export.metrics import KINDS, MetricKind, MetricPoint
@@ -115,7 +116,45 @@ def _layers(snapshot: StatusSnapshot | None) -> Iterator[Metric]:
         "Background payment events",
         snapshot.payment_counts,
     )
+    if snapshot.account is not None:
+        yield from _account(snapshot.account)
     yield from _executed_tasks(snapshot.task_durations)
+
+
+def _account(account: AccountStatus) -> Iterator[Metric]:
+    total = account.total
+    gauges = [
+        ("locked_wei", "Own deposits in unsettled channels", total.locked),
+        ("redeemable_wei", "Own share of unsettled channels", total.redeemable),
+    ]
+    if (funds := account.funds) is not None:
+        gauges += [
+            (
+                "balance_wei",
+                "Balance of the account at its last reading",
+                funds.balance,
+            ),
+            ("claimable_wei", "Unclaimed shares of settled channels", funds.claimable),
+            (
+                "balance_low",
+                "1 if the account needs funds",
+                int(bool(account.warnings)),
+            ),
+        ]
+    for name, text, value in gauges:
+        yield GaugeMetricFamily(f"zerostate_payment_{name}", text, value)
+    # Gauges, because a settlement with an older state lowers both.
+    paid = GaugeMetricFamily(
+        "zerostate_payment_paid_wei", "Total paid to a peer", labels=["peer_id"]
+    )
+    earned = GaugeMetricFamily(
+        "zerostate_payment_earned_wei", "Total earned from a peer", labels=["peer_id"]
+    )
+    for peer_id in sorted(account.peers)[:MAX_PEER_SERIES]:
+        paid.add_metric([peer_id], account.peers[peer_id].paid)
+        earned.add_metric([peer_id], account.peers[peer_id].earned)
+    yield paid
+    yield earned
 
 
 def _executed_tasks(by_outcome: Mapping[str, Histogram]) -> Iterable[Metric]:

@@ -10,6 +10,7 @@ from typing import Final, final
 import trio
 
 from zerostate.ids import PeerId
+from zerostate.node.account import AccountStatus
 from zerostate.node.layers import Layers
 from zerostate.node.storage.earnings import UnpaidSummary
 from zerostate.p2p import HealthReport
@@ -61,6 +62,8 @@ class StatusSnapshot:
     unpaid: UnpaidSummary | None
     """Executed tasks that are unpaid; None on a non-executor."""
 
+    account: AccountStatus | None = None
+
     problems: tuple[str, ...] = ()
     """Why this executor cannot run tasks."""
 
@@ -89,6 +92,7 @@ def snapshot_status(bootstrap: Iterable[str], layers: Layers) -> StatusSnapshot:
         guilds=sum(view.state == "open" for view in layers.guilds.list()),
         payment_counts=layers.payment_counts(),
         debts=len(layers.debts),
+        account=layers.account.status(),
         unpaid=None if layers.earnings is None else layers.earnings.all_unpaid(),
         problems=() if health is None else tuple(health.problems.values()),
         task_durations={} if executing is None else dict(executing.durations),

@@ -112,6 +112,28 @@ def test_unilateral_close_notes_pending_settlement(channel):
     assert "not settled yet: the node will settle it after the dispute window" in errors
 
 
+def test_close_all_closes_unsettled_channels(channel):
+    code, output, _ = channel("close", "--all")
+    assert (code, output.splitlines()[1].split()[3]) == (0, "settled")
+    assert channel("close", "--all")[:2] == (0, "No open channels.\n")
+    assert channel.channels.calls == [("close", CHANNEL, False, False)]
+
+
+def test_close_all_fails_if_a_channel_remains(channel):
+    channel.channels.fails = ChainUnreachableError("the chain is gone")
+    code, _, errors = channel("close", "--all")
+    assert code == 1
+    assert "1 of 1 channels could not be closed" in errors
+    assert "the chain is gone" in errors
+
+
+@pytest.mark.parametrize("words", [(), (CHANNEL, "--all")])
+def test_close_requires_either_id_or_all(channel, words):
+    code, _, errors = channel("close", *words)
+    assert (code, channel.channels.calls) == (2, [])
+    assert "either ID or --all" in errors
+
+
 def test_dispute_prints_transaction(channel):
     code, output, _ = channel("dispute", CHANNEL)
     assert (code, output.splitlines()[0]) == (0, "Transaction  0xee")

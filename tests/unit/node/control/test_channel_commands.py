@@ -12,7 +12,8 @@ from zerostate.errors import (
     InvalidQueryError,
 )
 from zerostate.ids import new_channel_id
-from zerostate.node.control.channels import ChannelCommands
+from zerostate.jobs.control import MAX_LINE_BYTES
+from zerostate.node.control.channels import MAX_LISTED_SETTLED, ChannelCommands
 
 
 @dataclass
@@ -156,3 +157,19 @@ async def test_unknown_channel_error_includes_id(autojump_clock, call, method):
     unknown = new_channel_id()
     with pytest.raises(ChannelNotFoundError, match=unknown):
         await call(method, channel_id=unknown)
+
+
+async def test_list_omits_the_oldest_settled_channels(call):
+    settled = replace(VIEW, phase="settled", settlement=SETTLEMENT)
+    later = [replace(settled, channel_id=new_channel_id()) for _ in range(3000)]
+
+    async def views():
+        return (VIEW, *later)
+
+    call.channels.views = views
+    result = await call("list")
+    assert [each["channel_id"] for each in result["channels"]] == [
+        view.channel_id for view in (VIEW, *later[-MAX_LISTED_SETTLED:])
+    ]
+    assert result["omitted"] == len(later) - MAX_LISTED_SETTLED
+    assert len(json.dumps(result)) < MAX_LINE_BYTES

@@ -12,6 +12,7 @@ from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.processes.requirements import require
 from zerostate.errors import ConfigError, PortInUseError
 from zerostate.evidence.identity import Identity
+from zerostate.node.account import AccountStatus
 from zerostate.node.ops.address import ListenAddress
 from zerostate.node.ops.server import MAX_CONNECTIONS, MAX_HEAD_BYTES, serve_ops
 from zerostate.node.ops.status_snapshot import (
@@ -23,6 +24,8 @@ from zerostate.node.ops.status_snapshot import (
 from zerostate.node.storage.earnings import UnpaidSummary
 from zerostate.p2p import HealthReport
 from zerostate.p2p.health import ROUND_TRIP_BOUNDS_S, RoundTrips
+from zerostate.payment.channel.funds import Funds
+from zerostate.payment.channel.totals import Amounts
 from zerostate.telemetry import TelemetryConfig, init_tracer
 from zerostate.telemetry.export.snapshot import Histogram
 
@@ -55,6 +58,13 @@ def snapshot(**fields):
             "guilds": 1,
             "payment_counts": {"channels.failed.chain_unreachable": 4},
             "debts": 2,
+            "account": AccountStatus(
+                address="0x" + "ab" * 20,
+                has_chain=True,
+                funds=Funds(balance=5000, claimable=7, gas_price_wei=1, reserve_gas=0),
+                peers={BOB: Amounts(300, 0, 1000, 700), CAROL: Amounts(0, 40, 0, 40)},
+                warnings=("low balance",),
+            ),
             "unpaid": UnpaidSummary(5, 3, ((BOB, 3), (CAROL, 1)), unwanted=4),
             **fields,
         }
@@ -167,6 +177,7 @@ def test_health_reports_each_component(telemetry):
     }
     assert report["payments"] == {
         "debts": 2,
+        "warnings": ["low balance"],
         "unpaid": {
             "tasks": 5,
             "requesters": 3,
@@ -184,6 +195,20 @@ def test_non_executor_reports_no_unpaid_tasks(telemetry):
     with client(ops) as http:
         assert http.get("/health").json()["payments"]["unpaid"] is None
         assert "unpaid_tasks" not in http.get("/metrics").text
+
+
+def test_metrics_show_the_account(telemetry):
+    with client(observed(telemetry)) as http:
+        lines = set(http.get("/metrics").text.splitlines())
+    assert {
+        "zerostate_payment_balance_wei 5000.0",
+        "zerostate_payment_balance_low 1.0",
+        "zerostate_payment_claimable_wei 7.0",
+        "zerostate_payment_locked_wei 1000.0",
+        "zerostate_payment_redeemable_wei 740.0",
+        f'zerostate_payment_paid_wei{{peer_id="{BOB}"}} 300.0',
+        f'zerostate_payment_earned_wei{{peer_id="{CAROL}"}} 40.0',
+    } <= lines
 
 
 def test_metrics_pass_promtool_check(telemetry):
