@@ -2,6 +2,7 @@
 
 import json
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import trio
 
@@ -84,6 +85,7 @@ class TaskCommandsHarness:
         self.clock = FakeClock()
         self.nursery = nursery
         self.executing = None
+        self.account = SimpleNamespace(warnings=tuple)
         self.restart()
 
     def restart(self):

@@ -236,7 +236,12 @@ class TaskCommands:
             raise TaskDeadlineError(
                 f"{task_id} did not finish within {wait_s:g} s and is still running"
             )
-        return result_or_raise(task)
+        result = result_or_raise(task)
+        warnings = filter(
+            None, (result.get("warning"), *self._layers.account.warnings())
+        )
+        warning = "; ".join(map(str, warnings))
+        return {**result, "warning": warning} if warning else result
 
     async def resume(self, task_id: TaskId, pending: PendingTask) -> bool:
         """Restore the record of a pending task; return whether a result may still arrive.

@@ -37,6 +37,13 @@ async def test_submit_and_result_include_trace_url(autojump_clock, ending):
         assert ended.items() >= trace_fields.items()
 
 
+async def test_result_warns_of_a_low_balance(autojump_clock):
+    async with open_commands() as harness:
+        harness.account.warnings = lambda: ("low balance",)
+        result = await harness.call("task_result", task_id=await harness.submit())
+    assert result["warning"] == "low balance"
+
+
 async def test_unsampled_trace_has_no_url(autojump_clock):
     async with open_commands() as harness:
         harness.requester.is_recorded = False
