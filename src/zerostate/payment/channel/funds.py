@@ -10,10 +10,10 @@ from zerostate.payment.chain.config import RESERVE_GAS
 from zerostate.payment.channel.context import ChannelContext
 from zerostate.units import Minor
 
-OPENING_GAS: Final = 260_000
-"""Gas limit for opening a channel, which uses about 190,000."""
+OPENING_GAS: Final = 190_000
+"""Gas limit for opening a channel, 25% above its use (`benchmarks/network/chain.py`)."""
 
-PAYER_GAS: Final = 450_000
+PAYER_GAS: Final = 400_000
 """Gas limits for opening and closing a channel, and claiming its remainder."""
 
 PAYEE_GAS: Final = 50_000
