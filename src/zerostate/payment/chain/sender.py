@@ -76,7 +76,12 @@ class TransactionSender:
         self.drops = 0
 
     async def submit(
-        self, request: TxRequest, *, may_use_reserve: bool, once: bool = False
+        self,
+        request: TxRequest,
+        *,
+        may_use_reserve: bool,
+        once: bool = False,
+        extra_gas: int = 0,
     ) -> TxHash:
         """Sign, journal and send a transaction, and return its hash.
 
@@ -87,6 +92,7 @@ class TransactionSender:
             may_use_reserve: Allow the balance to drop below the cost of a challenge.
             once: If an identical request is pending, even from a previous process,
                 return its hash instead.
+            extra_gas: Added to the gas limit, for a cost that the estimate may lack.
 
         Raises:
             TransactionRevertedError: The transaction would revert.
@@ -98,7 +104,7 @@ class TransactionSender:
         if once and (same := await self._pending_hash(request)) is not None:
             return same
         needed = await self._node.estimate_gas(self._key.address, request)
-        gas = math.ceil(needed * self._config.gas_margin_ratio)
+        gas = math.ceil(needed * self._config.gas_margin_ratio) + extra_gas
         if gas > MAX_GAS:
             raise ChainError(f"transaction needs {gas} gas; the limit is {MAX_GAS}")
         async with self._sending:

@@ -40,6 +40,14 @@ from zerostate.units import Minor
 LAG_RETRY_DELAYS_S: Final = (0.2, 0.6, 1.8)
 """Delays between retries for a missing block; a load-balanced node may lag behind."""
 
+CREDIT_GAS: Final = 2 * 17_100
+"""Extra gas for crediting both parties if they claim between the estimate and the block.
+
+Writing to a storage slot costs 20,000 gas if it is zero, and 2,900 otherwise (EIP-2929).
+"""
+
+_CREDITING: Final = frozenset({"close", "settle", "withdraw"})
+
 _log: Final = logging.getLogger(__name__)
 
 
@@ -247,7 +255,12 @@ class NodeChain:
     ) -> TxHash:
         data = self._abi.call(name, channel_id_bytes(channel_id), *values)
         request = TxRequest(self._require_contract(), data=data)
-        return await self._submit(request, may_use_reserve=may_use_reserve)
+        return await self._sender.submit(
+            request,
+            may_use_reserve=may_use_reserve,
+            once=True,
+            extra_gas=CREDIT_GAS if name in _CREDITING else 0,
+        )
 
     async def _submit(
         self, request: TxRequest, *, may_use_reserve: bool, once: bool = True
