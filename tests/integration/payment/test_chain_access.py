@@ -225,3 +225,15 @@ def test_importing_payment_does_not_import_web3():
     )
 
     subprocess.run([sys.executable, "-c", check], check=True, timeout=60)
+
+
+async def test_gas_limit_of_close_allows_for_claims_after_its_estimate(world):
+    first, second = await world.open(deposit=1000), await world.open(deposit=1001)
+    without_credit = await world.payer.done(world.close(world.payer, first, 1, 300))
+
+    # Both parties now have credit, which makes the estimate lower.
+    tx_hash = await world.close(world.payer, second, 1, 300)
+
+    sender = world.payer.chain._sender
+    (sent,) = await sender.with_journal(sender._journal.family, tx_hash)
+    assert sent.gas >= without_credit.gas_used

@@ -46,18 +46,6 @@ async def test_cooperative_close_makes_both_shares_claimable(world):
     assert await world.shares() == (700, 0)
 
 
-async def test_gas_limit_of_close_allows_for_claims_after_its_estimate(world):
-    first, second = await world.open(deposit=1000), await world.open(deposit=1001)
-    without_credit = await world.payer.done(world.close(world.payer, first, 1, 300))
-
-    # Both parties now have credit, which makes the estimate lower.
-    tx_hash = await world.close(world.payer, second, 1, 300)
-
-    sender = world.payer.chain._sender
-    (sent,) = await sender.with_journal(sender._journal.family, tx_hash)
-    assert sent.gas >= without_credit.gas_used
-
-
 async def test_negative_net_pays_payer(world):
     terms = await world.open(deposit=1000, payees=100)
 

@@ -21,8 +21,6 @@ FULL_NODE_BLOCKS: Final = 127
 
 GWEI: Final = 1_000_000_000
 
-RESERVE_GAS: Final = 400_000
-
 MAX_CHAIN_ID: Final = 2**53 - 1
 """Largest integer that every JSON implementation represents exactly."""
 
@@ -75,7 +73,7 @@ class ChainConfig:
     gas_margin_ratio: float = 1.25
     """Gas limit as a multiple of the estimate (1 to 3), to allow for state changes."""
 
-    reserve_gas: int = RESERVE_GAS
+    reserve_gas: int = 400_000
     """Gas that the account must still be able to afford after other transactions.
     Closing, challenging, settling and claiming use 270,000 in total
     (`benchmarks/network/chain.py`), and gas limits are 25% higher."""

@@ -6,7 +6,6 @@ from typing import Final, final
 import trio
 
 from zerostate.errors import ChainError, ChainUnreachableError
-from zerostate.payment.chain.config import RESERVE_GAS
 from zerostate.payment.channel.context import ChannelContext
 from zerostate.units import Minor
 
@@ -90,5 +89,5 @@ class FundsReader:
             balance=await chain.balance(party.key.address),
             claimable=await chain.claimable(party.key.address),
             gas_price_wei=await chain.gas_price_wei(),
-            reserve_gas=config.reserve_gas if config else RESERVE_GAS,
+            reserve_gas=config.reserve_gas if config else 0,
         )
