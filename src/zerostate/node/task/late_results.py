@@ -234,9 +234,12 @@ class LateResults:
         return await self._archive.read(task_id, name, max_bytes=MAX_BYTES) or b""
 
     async def _end(self, report: TaskReport) -> None:
-        if await self.on_late_result(report):
-            await self._pending.end(report.task_id)
-        await self._debts.schedule_payment(report.task_id)
+        # The sender may time out. Once the task has ended, its next attempt counts as a
+        # duplicate, so the debt would remain unpaid until a restart.
+        with trio.CancelScope(shield=True):
+            if await self.on_late_result(report):
+                await self._pending.end(report.task_id)
+            await self._debts.schedule_payment(report.task_id)
 
 
 def _report_of(task_id: TaskId, pending: PendingTask) -> TaskReport:

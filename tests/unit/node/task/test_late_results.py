@@ -1,8 +1,10 @@
 """`LateResults`: buffer limits and sender checks."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
+import trio
 
 from kit.node.pending_tasks import EXECUTOR, PENDING, assigned
 from kit.payment.parties import sealed_receipt
@@ -72,3 +74,30 @@ async def test_late_result_of_a_sampled_task_is_rejected(tmp_path):
     late = LateResults(PendingTaskStore(tmp_path), None, proofs=None, debts=None)
     with pytest.raises(NotAMemberError, match="spot-checked"):
         await late.take(piece(task_id), EXECUTOR.peer_id)
+
+
+async def test_payment_is_scheduled_if_the_sender_times_out(tmp_path):
+    task_id, scheduled = new_task_id(), []
+    pending, archive = (
+        PendingTaskStore(tmp_path / "begun"),
+        TaskArchive(tmp_path / "tasks"),
+    )
+    await pending.save(task_id, assigned(task_id))
+    receipt = sealed_receipt(task_id, 7, executor=EXECUTOR)
+    await archive.save(task_id, {RECEIPT_NAME: receipt})
+
+    async def schedule_payment(task_id):
+        await trio.lowlevel.checkpoint()
+        scheduled.append(task_id)
+
+    async def time_out(_report):
+        request.cancel()
+        return True
+
+    debts = SimpleNamespace(schedule_payment=schedule_payment)
+    late = LateResults(pending, archive, proofs=None, debts=debts)
+    late.on_late_result = time_out
+    with trio.CancelScope() as request:
+        await late.take(pb.TaskResult(task_id=task_id), EXECUTOR.peer_id)
+
+    assert (pending.get(task_id), scheduled) == (None, [task_id])
