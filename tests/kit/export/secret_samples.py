@@ -85,6 +85,9 @@ SECRETS = {
         (f"CREATE USER 'shop'@'%' IDENTIFIED BY '{BODY}'", BODY),
         (f"ALTER USER shop IDENTIFIED WITH sha256_password BY '{BODY}'", BODY),
         (f"CREATE USER shop IDENTIFIED BY {BODY}", BODY),
+        (f"CREATE ROLE IF NOT EXISTS clerk IDENTIFIED BY {BODY}", BODY),
+        (f"GRANT CONNECT TO shop IDENTIFIED BY {BODY}", BODY),
+        (f"CREATE DATABASE LINK a CONNECT TO shop IDENTIFIED BY {BODY}", BODY),
         (f"SET PASSWORD FOR 'shop'@'db' = '{BODY}'", BODY),
     ],
     "inserted_value": [
@@ -150,6 +153,8 @@ HARMLESS = [
     "Basic information, basic structure, Basic auth",
     "Access denied for user 'shop'@'db' (using password: YES)",
     "ALTER USER shop WITH PASSWORD %s; CREATE USER a IDENTIFIED BY RANDOM PASSWORD",
+    "the user was identified by the gateway; user ann identified by email",
+    "the device has to be identified by name, as 'a' identified by its id was",
     "the order identified by 'A-17' has no secret 'tls-main'",
     'INSERT INTO "users" ("password", "email") VALUES (%s, \'ann@example.org\')',
     'SELECT "password", "address1" FROM users',

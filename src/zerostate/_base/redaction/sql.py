@@ -6,11 +6,19 @@ from typing import Final
 
 from zerostate._base.redaction.secret_names import QUOTE, SecretNames, is_placeholder
 
+_STATEMENT: Final = (
+    r"(?:create|alter|replace)\s++(?:user|role)|if (?:not )?exists"
+    r"|(?:link \S{1,128}+\s++connect|grant\s[^;]{1,256}?)\sto"
+)
+"""What precedes an account in SQL. Elsewhere, a bare word after "identified by" is prose."""
+
 PASSWORD_CLAUSE: Final = (
     r"(?P<name>pass(?:word|wd|phrase)(?: for \S{1,128}+(?= ?=))?"
-    r"|(?P<account>(?:(?:user|role|to|exists) \S{1,128}+|['`])\s++identified))"
+    rf"|(?P<account>(?:(?:(?P<statement>{_STATEMENT})|user|role|to) \S{{1,128}}+|['`])"
+    r"\s++identified))"
     r"(?P<quote>)(?P<gap>)(?P<operator>(?(account)"
-    r"\s++(?:with \S{1,64}+\s++)?by\s++(?!random |password |values )"
+    r"\s++(?:with \S{1,64}+\s++)?by\s++"
+    rf"(?(statement)(?!random |password |values )|(?={QUOTE}))"
     rf"|(?: ?= ?|\s++)(?=[en]?{QUOTE})))"
 )
 """``PASSWORD 'x'`` and ``IDENTIFIED BY 'x'``, with the groups of an `assignment_pattern`."""

@@ -58,7 +58,9 @@ SAMPLES = {
         f"{name}=«a»"
         for name in ("passwd", "pwd", "credential", "mnemonic", "seedphrase", "apikey", "secret")
     ],
-    "sql_password": ["password '«a»'", "user a identified by «b»"],
+    "sql_password": [
+        "password '«a»'", "alter user a identified by «b»", "user a identified by '«b»'"
+    ],
     "inserted_value": [
         "into t (a, secret) values ('b,', '«c»'), (f('d', 1), g('«e»')) returning 'f'",
         "into t (pwd) value ('«a''b»'); into u (a) values ('b'); into v (pwd) values ('«c»",
