@@ -37,7 +37,7 @@ processors:
     allow_all_keys: true
     summary: silent
     blocked_key_patterns:
-      - '(?i)(?:^|[^a-z0-9])(?:(?:pass(?:word|wd|phrase)(?:[_-]?(?:confirm(?:ation)?|repeat|again|new|old))?|pwd|credentials?|mnemonic|seed[_-]?phrase|(?:api|access|auth|private|secret|signing|encryption|account|subscription)[_-]?key|secret(?:[_-]?access[_-]?key)?)[0-9]{0,2}|jwt|authorization|cookie)$$|^token$$|(?:access|api|auth|bearer|csrf|id|refresh|session)[_.-]?token$$'
+      - '(?i)(?:^|[^a-z0-9])(?:(?:pass(?:word|wd|phrase)(?:[_-]?(?:confirm(?:ation)?|repeat|again|new|old))?|pwd|credentials?|mnemonic|seed[_-]?phrase|(?:api|access|auth|private|secret|signing|encryption|account|subscription)[_-]?key|secret(?:[_-]?access[_-]?key)?)[0-9]{0,2}|jwt|authorization|cookie)$$|pass(?:word|wd|phrase)$$|^token$$|(?:access|api|auth|bearer|csrf|id|refresh|session)[_.-]?token$$'
 
   # Masks the secrets inside strings.
   transform:

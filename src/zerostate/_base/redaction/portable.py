@@ -10,7 +10,12 @@ from typing import Final, NamedTuple
 
 from zerostate._base.redaction.database_addresses import ORACLE_TOOLS
 from zerostate._base.redaction.prefixed_tokens import PREFIXES
-from zerostate._base.redaction.secret_names import NAMES, PARAMETER_NAMES, PLURAL_NAMES
+from zerostate._base.redaction.secret_names import (
+    NAMES,
+    PARAMETER_NAMES,
+    PASSWORD_NAMES,
+    PLURAL_NAMES,
+)
 
 
 class PortableRule(NamedTuple):
@@ -29,7 +34,6 @@ _GAP: Final = r"(?:\s|\\+[nrt])"
 _OPERATOR: Final = rf"(?:{_QUOTE})?{_GAP}*(?:[=:]|%3[ad])"
 _NEXT_ITEM: Final = rf"{_QUOTE},{_GAP}*b?{_QUOTE}"
 _HEADERS: Final = "authorization|cookie"
-_PASSWORD: Final = "pass(?:word|wd|phrase)"  # noqa: S105  # a pattern
 _OPTION: Final = "--(?:[a-z]+-){0,3}(?:password|token|api-key|client-secret)"
 _VALUE_NAMES: Final = f"(?:{NAMES}|token|{_HEADERS})"
 
@@ -39,7 +43,7 @@ _WORD_START: Final = r"[^A-Za-z0-9](?s:.)?"
 _ALL_NAMES: Final = (
     f"{NAMES}|{PLURAL_NAMES}|{PARAMETER_NAMES}|{_HEADERS}|pass|token|jwt"
 )
-_KEY: Final = "(?:{})[0-9]{{0,2}}[ _.:/\\])-]{{0,2}}".format(
+_KEY: Final = "(?:{})[0-9]{{0,2}}[ _.:/\\])\"'-]{{0,3}}".format(
     _ALL_NAMES.replace("[_-]?", "[^a-z0-9]{0,2}")
 )
 """The end of a key, whose words any punctuation may separate."""
@@ -58,7 +62,7 @@ _PREFIXES: Final = "|".join(map(re.escape, dict.fromkeys(PREFIXES)))
 _ORACLE: Final = "|".join(ORACLE_TOOLS)
 
 SECRET_KEY: Final = (
-    rf"(?i)(?:^|[^a-z0-9])(?:{NAMES}|jwt|{_HEADERS})$"
+    rf"(?i)(?:^|[^a-z0-9])(?:{NAMES}|jwt|{_HEADERS})$|{PASSWORD_NAMES}$"
     r"|^token$|(?:access|api|auth|bearer|csrf|id|refresh|session)[_.-]?token$"
 )
 """The keys whose entire value the Collector masks. It cannot spare the counts of tokens."""
@@ -116,8 +120,8 @@ PORTABLE_RULES: Final[Mapping[str, PortableRule]] = {
         rf"(?i)((?:{NAMES}|token)(?:{_QUOTE})? ?(?:=>|=|:) ?){_STRING}",
     ),
     "sql_password": PortableRule(
-        rf"(?i){_PASSWORD}(?: for |{_GAP}+[en]?{_QUOTE})|identified{_GAP}+(?:by|with)",
-        rf"(?i)({_PASSWORD}\s+|identified\s+(?:with \S+\s+)?by\s+){_STRING}",
+        rf"(?i){PASSWORD_NAMES}(?: for |{_GAP}+[en]?{_QUOTE})|identified{_GAP}+(?:by|with)",
+        rf"(?i)({PASSWORD_NAMES}\s+|identified\s+(?:with \S+\s+)?by\s+){_STRING}",
     ),
     "inserted_value": PortableRule(
         rf"(?i){_KEY}[^()\x00-\x08\x0e-\x1f]*\){_GAP}*value",

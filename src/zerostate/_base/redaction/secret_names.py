@@ -12,8 +12,11 @@ MASK: Final = "REDACTED"
 QUOTE: Final = r"\\{0,7}+[\"']"
 """Pattern of a quote, which each level of embedding in a string escapes again."""
 
+PASSWORD_NAMES: Final = "pass(?:word|wd|phrase)"  # noqa: S105  # a pattern
+"""Names that end no other word, and so need no separator, as in ``PGPASSWORD``."""
+
 NAMES: Final = (
-    r"(?:pass(?:word|wd|phrase)(?:[_-]?(?:confirm(?:ation)?|repeat|again|new|old))?"
+    rf"(?:{PASSWORD_NAMES}(?:[_-]?(?:confirm(?:ation)?|repeat|again|new|old))?"
     r"|pwd|credentials?|mnemonic|seed[_-]?phrase"
     r"|(?:api|access|auth|private|secret|signing|encryption|account|subscription)[_-]?key"
     r"|secret(?:[_-]?access[_-]?key)?)[0-9]{0,2}"
@@ -135,7 +138,9 @@ class SecretNames:
     def __init__(self, extra: tuple[str, ...] = ()) -> None:
         names = [NAMES, "token|jwt|authorization|cookie"]
         names += [re.escape(plain_name(name)) for name in extra]
-        self._pattern: Final = re.compile(rf"(?:^|_)(?:{'|'.join(names)})[0-9]{{0,2}}$")
+        self._pattern: Final = re.compile(
+            rf"(?:(?:^|_)(?:{'|'.join(names)})|{PASSWORD_NAMES})[0-9]{{0,2}}$"
+        )
 
     def matches_attribute(self, key: str) -> bool:
         """Return whether the last words of `key` name a secret."""

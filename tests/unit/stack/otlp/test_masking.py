@@ -13,6 +13,7 @@ from kit.stack.raw_requests import attributes, requests_with, traces
 from zerostate._base.redaction.portable import PORTABLE_RULES
 from zerostate._base.redaction.secret_patterns import SECRET_PATTERNS
 from zerostate.semconv import attributes as attr
+from zerostate.semconv.sensitivity import SENSITIVITY
 from zerostate.stack.otlp.attribute_changes import parse_request
 from zerostate.stack.otlp.masking import find_mark, mask_request
 from zerostate.stack.otlp.protobuf_decode import attribute_of
@@ -93,6 +94,19 @@ def test_attribute_with_a_secret_name_is_masked_unless_it_cannot_be_a_secret():
     secret = {"http.request.header.cookie": ["a=b"], "pin.secret": 1234, "db_pass": "a"}
 
     assert masked_attributes(kept | secret) == kept | dict.fromkeys(secret, REDACTED)
+
+
+@pytest.mark.parametrize(
+    "key", ["env.PGPASSWORD", "newpasswd", "params['password']", 'body["a"]["api_key"]']
+)
+def test_key_is_recognised_without_a_separator_or_in_a_subscript(key):
+    assert masked_attributes({key: BODY}) == {key: REDACTED}
+    assert SANITISE(key, BODY) == REDACTED
+
+
+def test_registered_attribute_that_is_no_evidence_is_masked():
+    assert SENSITIVITY["wasm.stderr"] == "private"
+    assert BODY not in str(masked_attributes({"wasm.stderr": f"password={BODY}"}))
 
 
 def test_secret_in_a_key_is_masked():
