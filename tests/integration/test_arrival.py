@@ -6,6 +6,9 @@ import json
 import grpc
 import httpx
 import pytest
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
+    ExportLogsServiceResponse,
+)
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceResponse,
 )
@@ -127,6 +130,24 @@ def test_running_span_is_masked(tmp_path, as_json):
         assert [each["name"] for each in stack.get("/api/zs/running")["spans"]] == [
             MASKED
         ]
+
+
+def test_heartbeat_is_taken_from_a_request_that_needs_repair(tmp_path):
+    record = heartbeat(of_service("shop", span(1, 1, MESSAGE)))
+    deep, malformed = delimited_field(0x32, nested_attribute(200)), b"\x32\x7f"
+
+    with StackProcess(tmp_path) as stack:
+        body = logs_request(record) + request_of([deep, malformed])
+        response = ExportLogsServiceResponse.FromString(
+            post(stack, "logs", body).content
+        )
+
+        assert [each["name"] for each in stack.get("/api/zs/running")["spans"]] == [
+            MASKED
+        ]
+        [stored] = stack.get("/api/zs/logs")["logs"]
+    assert TRUNCATED in json.dumps(stored)
+    assert response.partial_success.rejected_log_records == 1
 
 
 def test_forwarded_heartbeat_is_masked(tmp_path):

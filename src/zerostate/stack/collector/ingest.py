@@ -32,6 +32,7 @@ from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.otlp.json_codec.json_transcode import transcode_json
 from zerostate.stack.otlp.log_decoder import with_arrival_time
 from zerostate.stack.otlp.masking import (
+    MALFORMED,
     MaskedRequest,
     find_mark,
     mask_request,
@@ -50,8 +51,6 @@ Decoding takes about 3 ms, or 50 ms in the worst case (JSON with thousands of em
 
 _INLINE_INFLATE_BYTES: Final = 128 * 1024
 """Maximum size to decompress on the event loop, which then costs less than using a thread."""
-
-_MALFORMED: Final = "invalid protobuf"
 
 _Request = TypeVar("_Request")
 
@@ -249,7 +248,7 @@ class Ingest:
         return replace(
             accepted,
             rejected_spans=accepted.rejected_spans + request.malformed,
-            rejected_because=_MALFORMED,
+            rejected_because=MALFORMED,
         )
 
     async def _store_once(

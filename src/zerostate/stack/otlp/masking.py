@@ -30,6 +30,9 @@ from zerostate.stack.otlp.wire_fields import (
     read_fields,
 )
 
+MALFORMED: Final = "invalid protobuf"
+"""The reason that a client is given for the items that were removed."""
+
 _Mask: TypeAlias = Callable[[bytes], bytes | None]
 
 _MASKS: Final[dict[str, _Mask]] = {

@@ -29,6 +29,7 @@ from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.attribute_changes import parse_request
 from zerostate.stack.otlp.json_codec.json_decode import decode_json
 from zerostate.stack.otlp.json_codec.json_encode import resource_spans_to_json
+from zerostate.stack.otlp.masking import MALFORMED, repair_request
 from zerostate.stack.otlp.model import id_problem, service_name
 from zerostate.stack.otlp.protobuf_decode import decode_protobuf, resource_of
 from zerostate.units import NS_PER_S, RULE_UNITS, parse_duration
@@ -100,13 +101,13 @@ def separate_spans(body: bytes) -> list[ReportedSpan]:
 def split_heartbeats(body: bytes) -> Reports:
     """Separate the heartbeats of an ``ExportLogsServiceRequest`` from its other records.
 
-    A malformed request is left to the log decoder, which rejects it.
+    A request that cannot be repaired is left to the log decoder, which rejects it.
     """
-    try:
-        request = parse_request(body, "logs")
-    except DecodeError:
-        return Reports(body)
     reports, remaining = Reports(None), 0
+    try:
+        request = _parse_or_repair(body, reports)
+    except (DecodeError, OtlpDecodeError):
+        return Reports(body)
     for group in request.resource_logs:
         reports.is_probe |= PROBE_KEY in _strings(group.resource.attributes)
         for scope in group.scope_logs:
@@ -116,6 +117,17 @@ def split_heartbeats(body: bytes) -> Reports:
             remaining += len(kept)
     reports.rest = request.SerializeToString() if remaining else None
     return reports
+
+
+def _parse_or_repair(body: bytes, reports: Reports) -> LogsData:
+    try:
+        return parse_request(body, "logs")
+    except DecodeError:
+        # A later repair would store the heartbeats as log records, with their spans unmasked.
+        repaired = repair_request(body, "logs")
+    if repaired.malformed:
+        reports.malformed, reports.problem = repaired.malformed, MALFORMED
+    return parse_request(repaired.body, "logs")
 
 
 @final
