@@ -132,6 +132,17 @@ def test_deletion_by_word_covers_attributes_and_names_other_mentions(tmp_path, c
         assert main([*delete, "--service", "shop"]) == 0
 
 
+def test_deletion_by_word_names_spans_that_have_it_in_escaped_json(tmp_path, capsys):
+    with StackProcess(tmp_path) as stack:
+        options = ["--yes", "--url", stack.ready["ui"]]
+        export(stack, "traces", call(1, json.dumps({"to": "René"}))[0].payload)
+
+        assert main(["logs", "--delete", "René", *options]) == 3
+        query = capsys.readouterr().err.rpartition("` with ")[2].strip()
+        assert main(["trace", "delete", query, *options]) == 0
+        assert main(["logs", "--delete", "René", *options]) == 0
+
+
 class Destination(BaseHTTPRequestHandler):
     def do_POST(self):
         self.rfile.read(int(self.headers["Content-Length"]))

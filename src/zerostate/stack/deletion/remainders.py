@@ -63,14 +63,24 @@ async def other_mentions(
     Raises:
         QueryDeadlineError: A search timed out.
     """
-    terms = (f"contains({json.dumps(word, ensure_ascii=False)})" for word in words)
-    traceql = f"{{ {' && '.join(terms)} }}"
+    traceql = f"{{ {' && '.join(map(_mentions, words))} }}"
     spans = parse(traceql).root
     assert isinstance(spans, SpansetExpression)  # noqa: S101  # it has no metrics function
     query = TraceQuery(traceql=spans, timeout_s=timeout_s)
     has_spans = await matching_traces(store.reader, running, query, 1)
     metrics = await store.eraser.find_metrics(words, _MAX_NAMED_METRICS + 1, timeout_s)
     return list(_describe(traceql if has_spans else "", metrics))
+
+
+def _mentions(word: str) -> str:
+    """Return the TraceQL condition for `word`, also as JSON in a string would escape it."""
+    # A search ignores case, but the escapes of a letter's two cases differ.
+    cases = (word, word.lower(), word.title(), word.upper())
+    escaped = [json.dumps(each)[1:-1] for each in cases if each.lower() == word.lower()]
+    forms = (*escaped, json.dumps(word, ensure_ascii=False)[1:-1], word)
+    texts = {text.lower(): text for text in forms}.values()
+    terms = [f"contains({json.dumps(text, ensure_ascii=False)})" for text in texts]
+    return f"({' || '.join(terms)})" if len(terms) > 1 else terms[0]
 
 
 def _describe(traceql: str, metrics: Sequence[str]) -> Iterator[str]:
