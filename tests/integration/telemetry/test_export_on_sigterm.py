@@ -15,6 +15,7 @@ TIMEOUT_S = 30
 
 PRELUDE = """
 import _signal, logging, os, signal, sys, threading
+from signal import signal as imported
 from zerostate import TelemetryConfig, init_tracer
 from zerostate.telemetry import BatchConfig
 def record():
@@ -47,6 +48,14 @@ ENDINGS = {
     ),
     "raised again after a start in another thread": (
         "in_thread(record); signal.signal(15, signal.SIG_DFL); terminate()",
+        KILLED,
+    ),
+    "chained handler, set with a function that was imported earlier": (
+        "record(); old = imported(15, lambda *a: callable(old) and old(*a)); terminate()",
+        0,
+    ),
+    "raised again with a function that was imported earlier": (
+        "record(); imported(15, signal.SIG_DFL); terminate()",
         KILLED,
     ),
     "second start": ("init_tracer().shutdown(); record(); terminate()", KILLED),

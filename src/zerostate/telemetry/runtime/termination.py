@@ -7,6 +7,7 @@ import signal
 import sys
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
+from types import SimpleNamespace
 from typing import Any, Final, TypeAlias, final
 
 from zerostate._base.platform import signal_masks
@@ -20,6 +21,9 @@ from zerostate.telemetry.runtime import native
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME, replace_built_in
 
 _FATAL_SIGNALS: Final = [n for n in signal.Signals if n.name in {"SIGTERM", "SIGHUP"}]
+
+_BUILT_IN: Final = vars(signal)["_signal"]
+"""The module behind `signal`, whose actions are plain integers."""
 
 _Callback: TypeAlias = Callable[[str, Callable[[], None]], None]
 
@@ -54,7 +58,7 @@ class _Termination:
     def __init__(self) -> None:
         self._callback: _Callback | None = None
         self._timeout_s = 0.0
-        self._set, self._get = signal.signal, signal.getsignal
+        self._set, self._get = _BUILT_IN.signal, _BUILT_IN.getsignal
         self._detectors = [SignalDetector(number) for number in _FATAL_SIGNALS]
         self._watcher = SignalWatcher(self._detectors, self._terminate_if_unhandled)
         self._pid = os.getpid()
@@ -72,7 +76,7 @@ class _Termination:
         if not is_started:
             native.OTHER_THREADS[:] = self._watcher.start()
         for number in _FATAL_SIGNALS:
-            is_default = self._disguised(self._get(number)) is signal.SIG_DFL
+            is_default = self._disguised(self._get(number)) is _BUILT_IN.SIG_DFL
             if is_default and not has_native_handler(number):
                 with suppress(ValueError):  # not the main thread
                     self._install(number, self._handler)
@@ -88,28 +92,28 @@ class _Termination:
         native.OTHER_THREADS.clear()
         for number in handled:
             try:
-                self._install(number, signal.SIG_DFL)
+                self._install(number, _BUILT_IN.SIG_DFL)
             except ValueError:  # not the main thread
                 restore_default(number)
 
     def _disguised(self, handler: object) -> object:
-        return signal.SIG_DFL if handler is self._handler else handler
+        return _BUILT_IN.SIG_DFL if handler is self._handler else handler
 
     def _wrap_signal(self) -> None:
-        @functools.wraps(self._set)
         def set_disguised(signalnum: int, handler: Any) -> object:  # noqa: ANN401  # passed on
-            is_fatal = signalnum in _FATAL_SIGNALS and handler is signal.SIG_DFL
+            is_fatal = signalnum in _FATAL_SIGNALS and handler is _BUILT_IN.SIG_DFL
             if is_fatal and self._callback is not None:
                 handler = self._handler
             with HIDDEN_FRAME:
                 return self._disguised(self._install(signalnum, handler))
 
-        @functools.wraps(self._get)
         def get_disguised(signalnum: int) -> object:
             with HIDDEN_FRAME:
                 return self._disguised(self._get(signalnum))
 
-        vars(signal).update(signal=set_disguised, getsignal=get_disguised)
+        # Below the public functions, which the program may have imported by name already.
+        disguised = {"signal": set_disguised, "getsignal": get_disguised}
+        vars(signal)["_signal"] = SimpleNamespace(**vars(_BUILT_IN) | disguised)
 
     def _install(self, number: int, handler: Any) -> object:  # noqa: ANN401  # passed on
         with HIDDEN_FRAME:
@@ -152,7 +156,7 @@ class _Termination:
 
     def _handle(self, number: int, _frame: object) -> None:
         # Restored first, so that a second signal ends the process at once.
-        self._install(number, signal.SIG_DFL)
+        self._install(number, _BUILT_IN.SIG_DFL)
         if os.getpid() != self._pid:
             _die(number)  # this new child still has the parent's spans and locks
         self._terminate(number)
