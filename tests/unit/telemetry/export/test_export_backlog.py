@@ -17,7 +17,7 @@ from zerostate.stack.otlp import decode_protobuf
 from zerostate.telemetry import BatchConfig
 from zerostate.telemetry.export import ExportPipeline, HttpTarget
 from zerostate.telemetry.export.awaited import AwaitedReceiver, AwaitedTarget
-from zerostate.telemetry.export.batch import PermanentFailure
+from zerostate.telemetry.export.batch import ExportSuccess, PermanentFailure
 from zerostate.telemetry.export.delivery import PATIENCE_S
 from zerostate.telemetry.export.lost_spans import MARKER
 from zerostate.telemetry.settings.destinations import logs_destination
@@ -157,6 +157,21 @@ def test_failing_batch_makes_way_in_a_full_queue():
     fail_for_long(bench)
 
     assert (target.received, bench.at.dropped) == ([2], {"bytes_full": 1, "gave_up": 1})
+
+
+def test_overflow_that_has_cleared_does_not_limit_a_later_outage():
+    target = FakeTarget.returning(ExportSuccess(), ExportSuccess(), DOWN, DOWN, DOWN)
+    bench = Bench(target, max_pending_bytes=20, max_request_bytes=20)
+    for span in (1, 2, 3):
+        bench.offer(span)
+    bench.work()
+    assert bench.at.dropped == {"bytes_full": 1}
+    bench.offer(4)
+
+    fail_for_long(bench)
+    bench.work()
+
+    assert (target.received, bench.at.dropped) == ([1, 2, 4], {"bytes_full": 1})
 
 
 def test_log_records_use_the_spool(tmp_path):

@@ -18,6 +18,7 @@ HTTP = {"http.request.method": "GET"}
         (SpanKind.CONSUMER, {}, asyncio.CancelledError, True),
         (SpanKind.SERVER, HTTP, GeneratorExit, False),
         (SpanKind.SERVER, {"url.scheme": "ws"}, SystemExit, False),
+        (SpanKind.SERVER, {"http.scheme": "wss"}, SystemExit, False),
         (SpanKind.SERVER, {"rpc.system": "grpc"}, asyncio.CancelledError, False),
         (SpanKind.CONSUMER, {"messaging.operation": "receive"}, SystemExit, False),
         (SpanKind.CLIENT, {}, KeyboardInterrupt, False),
@@ -32,6 +33,19 @@ def test_abort_fails_only_work_in_progress(
 
     assert (recording.only.status.status_code is StatusCode.ERROR) == is_failed
     assert len(recording.only.events) == is_failed
+
+
+@pytest.mark.parametrize(
+    ("other", "is_failed"), [(asyncio.CancelledError, False), (SystemExit, True)]
+)
+def test_group_fails_an_rpc_unless_it_has_only_cancellations(
+    recording, other, is_failed
+):
+    span = recording.tracer.start_span("call", kind=SpanKind.SERVER)
+    with pytest.raises(BaseExceptionGroup), trace.use_span(span, end_on_exit=True):
+        raise BaseExceptionGroup("stop", [asyncio.CancelledError(), other()])
+
+    assert (recording.only.status.status_code is StatusCode.ERROR) == is_failed
 
 
 def test_job_that_starts_while_a_stop_is_handled_has_not_failed(recording):
