@@ -120,14 +120,16 @@ def split_heartbeats(body: bytes) -> Reports:
 
 
 def _parse_or_repair(body: bytes, reports: Reports) -> LogsData:
+    request: LogsData
     try:
-        return parse_request(body, "logs")
+        request = parse_request(body, "logs")
     except DecodeError:
         # A later repair would store the heartbeats as log records, with their spans unmasked.
         repaired = repair_request(body, "logs")
-    if repaired.malformed:
-        reports.malformed, reports.problem = repaired.malformed, MALFORMED
-    return parse_request(repaired.body, "logs")
+        if repaired.malformed:
+            reports.malformed, reports.problem = repaired.malformed, MALFORMED
+        request = parse_request(repaired.body, "logs")
+    return request
 
 
 @final
