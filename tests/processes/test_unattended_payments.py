@@ -220,6 +220,16 @@ def assert_metrics_match_command(network, name):
     )
 
 
+def assert_page_shows(network, paid):
+    """Assert that the Network page has the amounts that the requester has `paid`."""
+    shown = network.stack.get("/api/zs/network/payments", since="2h")
+    amounts = {p["peerId"]: (int(p["paid"]), int(p["earned"])) for p in shown["peers"]}
+    requester = {network.ready[REQUESTER]["peer_id"]: (sum(paid.values()), 0)}
+    assert amounts == requester | {peer: (0, amount) for peer, amount in paid.items()}
+    assert not shown["estimated"]
+    assert not shown["partial"]
+
+
 def earnings_on_chain(network):
     """Return the settled amount of each payee's address, and each channel's deposit."""
     opened = network.events("Opened(bytes32,address,address,uint256,uint64)")
@@ -277,6 +287,7 @@ def test_paid_job_survives_restarts_and_chain_outage(tmp_path):
             amount = earned[balances[name]["address"]]
             assert amount == balances[name]["earned"] > 0
             assert amount == paid[network.ready[name]["peer_id"]]
+        assert_page_shows(network, paid)
         for name, balance in balances.items():
             assert balance["balance"] == network.wei(balance["address"])
             assert (balance["locked"], balance["debts"]) == (0, 0)
