@@ -119,6 +119,11 @@ class Abandon:
 
 
 @dataclass(frozen=True, slots=True)
+class Reopen:
+    """The deposit of an abandoned channel has arrived after all."""
+
+
+@dataclass(frozen=True, slots=True)
 class SignPending:
     """This peer signed a final state or a withdrawal."""
 
@@ -183,6 +188,7 @@ class Settle:
 LifecycleChange = (
     Fund
     | Abandon
+    | Reopen
     | SignPending
     | CounterSignPending
     | DropPending
@@ -195,12 +201,14 @@ LifecycleChange = (
 
 
 def advance(life: Lifecycle, change: LifecycleChange) -> Lifecycle:  # noqa: C901, PLR0911  # one case per change
-    """Apply `change` to `life`. Phases never move backwards."""
+    """Apply `change` to `life`. Only `Reopen` moves a phase backwards."""
     match change:
         case Fund():
             return _in_phase(life, Phase.OPEN)
         case Abandon():
             return _in_phase(life, Phase.SETTLED)
+        case Reopen():
+            return life if life.was_funded else replace(life, phase=Phase.OPEN)
         case SignPending(pending=pending, send_unix_s=send_unix_s):
             return _with_pending(replace(life, send_unix_s=send_unix_s), pending)
         case CounterSignPending(pending=pending):

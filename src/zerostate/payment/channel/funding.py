@@ -34,7 +34,7 @@ from zerostate.payment.channel.selection import ChannelSelector, UsableChannel
 from zerostate.payment.channel.signatures import counter_signed, proposed
 from zerostate.payment.config import MAX_TTL_S, MIN_TTL_S
 from zerostate.payment.contract import peer_hash
-from zerostate.payment.lifecycle import Fund, Lifecycle, Phase
+from zerostate.payment.lifecycle import Fund, Lifecycle, Phase, Reopen
 from zerostate.payment.state import BindPayee, ChannelState, apply, new_channel
 from zerostate.payment.store.rows import Role
 from zerostate.units import NS_PER_S, Minor
@@ -149,14 +149,18 @@ class Funder:
         channel_id = wire.decode_channel_funded(body)
         async with self._ctx.lock_channel(channel_id, peer_id=author) as channel:
             channel.require(Role.PAYEE)
-            if channel.life.phase is Phase.OPENING:
+            if not channel.life.was_funded:
+                # An outage or an empty account can delay a deposit for days.
+                is_abandoned = channel.life.phase is Phase.SETTLED
+                if is_abandoned:
+                    await _check_capacity(self._ctx, author)
                 await self._follower.start(self._ctx.chain)
                 checked_ns = self._ctx.clock.monotonic_ns()
                 await self.check_funded(channel)
                 if len(self._funded_ns) >= MAX_IN_MEMORY:
                     self._funded_ns.clear()
                 self._funded_ns[channel_id] = checked_ns
-                await channel.apply(Fund())
+                await channel.apply(Reopen() if is_abandoned else Fund())
                 self._on_funded(author)
         return wire.encode_funded_seen(channel_id)
 
@@ -304,7 +308,7 @@ class Opener:
             if usable is not None and usable.is_ready:
                 return usable.state.channel_id
             if usable is None:
-                await self._check_capacity(peer_id)
+                await _check_capacity(self._ctx, peer_id)
                 life = self._funder.new_lifecycle(deposit_payee, ttl_s)
                 state = new_channel(self._new_terms(peer_id, deposit), life)
             else:
@@ -328,7 +332,7 @@ class Opener:
             return
         is_opening = any(not each.is_ready for each in channels)
         if not is_opening:
-            await self._check_capacity(peer_id)
+            await _check_capacity(self._ctx, peer_id)
         if not self._ctx.has_chain:
             return
         try:
@@ -375,15 +379,6 @@ class Opener:
                 "fund the account"
             )
 
-    async def _check_capacity(self, peer_id: PeerId) -> None:
-        total, with_peer = await self._ledger.store.count_channels(peer_id)
-        config = self._party.config
-        if total >= config.max_channels or with_peer >= config.max_channels_per_peer:
-            raise PaymentError(
-                f"channel limit reached ({total} channels, {with_peer} with {peer_id}); "
-                "close them with zerostate channel close"
-            )
-
     def _new_terms(self, peer_id: PeerId, deposit: Minor) -> ChannelTerms:
         return ChannelTerms(
             chain_id=self._party.config.chain_id,
@@ -410,6 +405,16 @@ class Opener:
         binding = open_terms(opened.terms).payee_binding
         bound = apply(state, BindPayee(with_payee(state.terms, binding)))
         await self._ledger.save(counter_signed(bound, opened), Role.PAYER)
+
+
+async def _check_capacity(ctx: ChannelContext, peer_id: PeerId) -> None:
+    total, with_peer = await ctx.ledger.store.count_channels(peer_id)
+    config = ctx.party.config
+    if total >= config.max_channels or with_peer >= config.max_channels_per_peer:
+        raise PaymentError(
+            f"channel limit reached ({total} channels, {with_peer} with {peer_id}); "
+            "close them with zerostate channel close"
+        )
 
 
 def _exists(channel: OnChainChannel) -> bool:

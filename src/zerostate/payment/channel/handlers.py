@@ -122,7 +122,7 @@ class ChannelHandlers:
             WireError: The body is malformed.
             ChannelNotFoundError: `author` is not the payer of such a channel.
             ChannelNotFundedError: The deposit is not confirmed yet; a retry may succeed.
-            PaymentError: The on-chain terms differ.
+            PaymentError: The on-chain terms differ, or the channel limit is reached.
             ChainError: The RPC node does not respond.
         """
         return await self._operations.funder.on_channel_funded(author, body)

@@ -97,8 +97,10 @@ class Synchroniser:
         async with ledger.locks.hold(channel_id):
             state = await ledger.load(channel_id, Role.PAYEE, peer_id=author)
             state = await adopt(self._ctx, state, Role.PAYEE, theirs)
+            # An abandoned channel reopens with its deposit, so the payer must keep it.
+            was_funded = state.life is not None and state.life.was_funded
             return wire.encode_channel_synced(
-                agreed_bytes(state), ending=not is_signing(state)
+                agreed_bytes(state), ending=was_funded and not is_signing(state)
             )
 
     async def _compare(self, channel_id: ChannelId) -> None:

@@ -6,6 +6,7 @@ import trio
 from kit.payment.chain_parties import WINDOW_S, MemoryWorld
 from kit.payment.parties import PAYEE, PAYER
 from zerostate.errors import (
+    ChainUnreachableError,
     ChannelFrozenError,
     ChannelNotFundedError,
     InsufficientBalanceError,
@@ -232,6 +233,46 @@ async def test_payee_abandons_unfunded_proposal(world):
             await pair.until("payee", view.channel_id, "settled")
         with pytest.raises(ChannelNotFundedError, match="cannot close"):
             await pair.payer.close(view.channel_id)
+
+
+async def abandon_opening(pair):
+    """Agree on a channel whose deposit the payee then gives up on; return its id."""
+    pair.chains["payer"].is_reachable = False
+    with pytest.raises(ChainUnreachableError):
+        await pair.open(1000)
+    (view,) = await pair.payee.views()
+    async with pair.watching("payee"):
+        await pair.idle("payee", 3601)
+        await pair.until("payee", view.channel_id, "settled")
+    pair.chains["payer"].is_reachable = True
+    return view.channel_id
+
+
+@pytest.mark.parametrize("reconnects", [False, True])
+async def test_late_deposit_reopens_abandoned_channel(world, reconnects):
+    async with world.started() as pair:
+        channel_id = await abandon_opening(pair)
+        if reconnects:
+            await pair.payer.synchronise(PAYEE.peer_id)
+
+        assert await pair.open(1000) == channel_id
+        await pair.pay(channel_id, 10)
+
+        assert (await pair.payee.view(channel_id)).paid == 10
+        assert (await pair.payer.close(channel_id)).cooperative
+
+
+async def test_settled_channel_is_not_reopened(world):
+    async with world.started() as pair, pair.watching("payee"):
+        channel_id = await pair.open(1000)
+        await pair.payer.close(channel_id)
+        await pair.until("payee", channel_id, "settled")
+
+        await pair.payee.on_channel_funded(
+            PAYER.peer_id, wire.encode_channel_funded(channel_id)
+        )
+
+        assert (await pair.payee.view(channel_id)).phase == "settled"
 
 
 async def test_payee_deposit_is_made_and_refunded(world):
