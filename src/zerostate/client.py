@@ -314,11 +314,13 @@ class Client:
             job.close()
             raise
         stream.fill()
-        results = self._unless_suspect(stream.results())
+        results = self._unless_suspect(stream.results(), job)
         return results if output_dir is None else _until_closed(results, job)
 
     def _unless_suspect(
-        self, results: Generator[TaskResult | ZeroStateError, None, None]
+        self,
+        results: Generator[TaskResult | ZeroStateError, None, None],
+        job: StreamedJob,
     ) -> Iterator[TaskResult | ZeroStateError]:
         """Yield `results`, and then raise if some of them have turned out to be suspect."""
         unchecked = Counter[str]()
@@ -327,7 +329,9 @@ class Client:
                 if isinstance(result, TaskResult) and result.spot_check != "confirmed":
                     unchecked[result.executor] += 1
                 yield result
-        if caught := sorted(unchecked.keys() & self.suspects):
+        job.is_closed.wait()
+        self._earlier_suspects.update(job.suspects)
+        if caught := sorted(unchecked.keys() & job.suspects):
             count = sum(unchecked[executor] for executor in caught)
             raise SpotCheckError(
                 f"{', '.join(caught)} failed a spot check, and had returned {count} of"

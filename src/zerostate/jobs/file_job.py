@@ -138,13 +138,15 @@ class FileJob:
 
     async def _update_suspects(self) -> None:
         try:
-            await self._resumable.update_suspects()
+            self._resumable.directory.record_suspects(await self._runner.suspects())
         except OutputError as exc:
             self.stop(failure_of(exc))
 
     def _discard_suspect_outputs(self) -> dict[str, str]:
         directory = self._resumable.directory
         try:
+            # A result that was being paid may be saved after its executor was caught.
+            directory.record_suspects(self._runner.mismatches)
             directory.discard_suspect_outputs()
         except OutputError as exc:
             self.stop(failure_of(exc))

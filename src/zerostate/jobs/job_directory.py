@@ -146,7 +146,7 @@ class JobDirectory:
         prices: Price of each paid task, by id.
         unsettled: Label and reservation of the tasks without a recorded outcome, by id.
         trace_headers: Context of the first run's span, if there was one.
-        suspects: The executors that have failed a spot check.
+        suspects: The executors that have failed a spot check, in this run or earlier.
         unpaid: Price of each task that is not known to have been paid yet, by id.
     """
 
@@ -157,6 +157,7 @@ class JobDirectory:
         self._input_root: str | None = None
         self._has_files = False
         self._unchecked: Final[dict[str, str]] = {}
+        self._suspect_labels: Final[set[str]] = set()
         self._checks: Final[dict[str, tuple[str, str | None, int]]] = {}
         self.suspects: Final[set[str]] = set()
         self.unpaid: Final[dict[str, int]] = {}
@@ -189,7 +190,7 @@ class JobDirectory:
                     case {"task_id": _} as fields:
                         entry = AttemptEntry(**fields)
                         self._latest[entry.label] = entry
-                        self._unchecked.pop(entry.label, None)
+                        self._forget_output(entry.label)
                         reservations.pop(entry.task_id, None)
                         self._add_price(entry.task_id, entry.price)
                     case document:
@@ -230,15 +231,28 @@ class JobDirectory:
             case {"paid": str(task_id)}:
                 self.unpaid.pop(task_id, None)
             case {"suspect": str(executor)}:
-                self.suspects.add(executor)
+                self._mark_suspect(executor)
 
     def _begin(self, job_id: str) -> None:
         """Start a job. Of an earlier program's job, only the unsettled tasks remain."""
         self.job_id, self.trace_headers, self._input_root = job_id, None, None
         self._latest.clear()
         self._unchecked.clear()
+        self._suspect_labels.clear()
         self.prices.clear()
         self.unpaid.clear()
+
+    def _forget_output(self, label: str) -> None:
+        self._unchecked.pop(label, None)
+        self._suspect_labels.discard(label)
+
+    def _mark_suspect(self, executor: str) -> bool:
+        """Mark the present unchecked outputs of `executor`; return whether that is news."""
+        labels = {label for label, each in self._unchecked.items() if each == executor}
+        is_news = executor not in self.suspects or not labels <= self._suspect_labels
+        self.suspects.add(executor)
+        self._suspect_labels.update(labels)
+        return is_news
 
     def _add_price(self, task_id: str, price: int) -> None:
         # A task whose record has expired on the node is journalled again, as free.
@@ -306,15 +320,11 @@ class JobDirectory:
         )
 
     def suspect_outputs(self) -> dict[str, str]:
-        """Return the executor of each unchecked output of `suspects`, by label."""
-        return {
-            label: executor
-            for label, executor in sorted(self._unchecked.items())
-            if executor in self.suspects
-        }
+        """Return the executor of each output that `record_suspects` has marked, by label."""
+        return {label: self._unchecked[label] for label in sorted(self._suspect_labels)}
 
     def is_suspect(self, label: str) -> bool:
-        return self._unchecked.get(label) in self.suspects
+        return label in self._suspect_labels
 
     def discard_suspect_outputs(self) -> None:
         """Delete the `suspect_outputs`, or raise `OutputError`. They stay suspect until redone."""
@@ -327,9 +337,13 @@ class JobDirectory:
                 raise OutputError(f"{path}: {exc.strerror}") from exc
 
     def record_suspects(self, executors: Iterable[str]) -> None:
-        for executor in set(executors) - self.suspects:
-            self.suspects.add(executor)
-            self._log({"suspect": executor})
+        """Mark the unchecked outputs that `executors` have produced so far.
+
+        Later ones are not affected: the node checks an executor's results until it trusts it again.
+        """
+        for executor in set(executors):
+            if self._mark_suspect(executor):
+                self._log({"suspect": executor})
 
     def record_debts(self, attempt: Attempt) -> None:
         """Record the prices of an attempt that the node has not paid yet."""
@@ -381,6 +395,7 @@ class JobDirectory:
 
     def _append_outcome(self, entry: AttemptEntry, attempt: Attempt) -> None:
         self._latest[entry.label] = entry
+        self._forget_output(entry.label)
         self._add_price(entry.task_id, entry.price)
         check = attempt.spot_check
         if check is not None:
@@ -395,7 +410,6 @@ class JobDirectory:
             )
         self.record_debts(attempt)
         if (executor := attempt.unchecked_executor) is None:
-            self._unchecked.pop(entry.label, None)
             self._append(asdict(entry))
         else:
             self._unchecked[entry.label] = executor

@@ -72,10 +72,6 @@ class ResumableJob:
                 self.directory.record_settlement(task_id, price)
         return continued
 
-    async def update_suspects(self) -> None:
-        """Record the executors that have been caught, or raise `OutputError`."""
-        self.directory.record_suspects(await self._runner.suspects())
-
     async def settle_interrupted(self) -> None:
         """Stop the tasks without a recorded outcome, and take the cost from the journal.
 

@@ -342,13 +342,13 @@ class JobRunner:
                 self.undecided_reason = check.reason
 
     async def suspects(self) -> set[str]:
-        """Return the executors that have failed a spot check, also in the node's other jobs."""
+        """Return the executors that have recently failed a spot check in any job of the node."""
         with suppress(ZeroStateError):  # the next task reports a node that has stopped
             if isinstance(
                 listed := (await self._call("info", {})).get("suspects"), list
             ):
-                return {*self.mismatches, *listed}
-        return set(self.mismatches)
+                return set(listed)
+        return set()
 
     async def settle(self, task_id: str) -> int:
         """Stop a task that is no longer needed; add its final price to the cost and return it."""

@@ -68,6 +68,7 @@ class StreamedJob:
         returns_errors: Whether the caller receives an input's error as its result.
         has_all_inputs: Set it when no more inputs will be started.
         is_closed: Set when the job has released its output directory.
+        suspects: From then on, the executors whose unchecked results in this job may be wrong.
     """
 
     def __init__(
@@ -89,6 +90,8 @@ class StreamedJob:
         self._unchecked: Final = Counter[str]()
         self._error_code = ""
         self._hopeless_ids: Final = set[str]()
+        self._earlier_mismatches: Final = Counter[str]()
+        self.suspects: Final = set[str]()
         self.returns_errors = False
         self.has_all_inputs: Final = asyncio.Event()
         self.is_closed: Final = threading.Event()
@@ -141,8 +144,9 @@ class StreamedJob:
 
     async def settle_earlier_runs(self) -> None:
         """Stop the tasks of a killed run, because this run may never reach their inputs."""
+        self._earlier_mismatches.update(self._runner.mismatches)
         if self._resumable:
-            await self._resumable.update_suspects()
+            self._resumable.directory.record_suspects(await self._runner.suspects())
             await self._resumable.settle_earlier_runs({})
 
     def start(self, task_input: Input) -> asyncio.Task[Outcome]:
@@ -205,17 +209,21 @@ class StreamedJob:
         return processed.attempt
 
     async def _end_span(self) -> None:
+        # A client outlives the node's distrust, so its earlier mismatches do not count.
+        caught = self._runner.mismatches - self._earlier_mismatches
+        self.suspects.update(caught, await self._runner.suspects())
         if self._resumable:
             directory = self._resumable.directory
             cost = sum(directory.prices.values())
             # The journal also marks them, so a failure only postpones this to the next run.
             with suppress(OutputError):
+                directory.record_suspects(self.suspects)
                 directory.discard_suspect_outputs()
             suspects = list(directory.suspect_outputs().values())
         else:
-            cost, mismatches = self._cost, self._runner.mismatches
+            cost = self._cost
             suspects = [
-                each for each in self._unchecked.elements() if each in mismatches
+                each for each in self._unchecked.elements() if each in self.suspects
             ]
         # A known total remains, because a cancelled job has not read all its inputs.
         inputs = self._inputs if self._params.get("inputs") is None else None

@@ -403,6 +403,40 @@ def test_suspect_output_that_cannot_be_replaced_is_deleted(node, capsys):
     assert (outputs(), node.submitted) == ({}, ["a", "a"])
 
 
+def test_outputs_of_an_executor_that_is_trusted_again_are_paid_once(node):
+    write("in/a", "a")
+    node.suspects = ["12D3"]
+    node.on_submit = node.suspects.clear
+
+    assert (run("in"), run("in")) == (0, 0)
+    assert (node.submitted, outputs()) == (["a"], {"a": "a"})
+
+
+def test_output_saved_after_its_executor_was_caught_is_redone(node):
+    def on_submit():
+        is_late = node.submitted == ["a", "b"]
+        mismatches = [{"executor": "12D3", "reason": "output_sha256"}]
+        check = {"verdict": "confirmed", "mismatches": mismatches, "checks": []}
+        node.executor, node.spot_check = ("12D3", None) if is_late else ("carol", check)
+
+    write("in/a", "a")
+    write("in/b", "b")
+    node.on_submit = on_submit
+
+    assert run("in") == 0
+    assert node.submitted == ["a", "b", "b"]
+
+
+def test_deleted_suspect_output_is_redone_after_the_node_forgets(node):
+    write("in/a", "a")
+    node.on_submit = lambda: node.suspects.append("12D3")
+    run("in")
+    node.suspects, node.on_submit = [], lambda: None
+
+    assert run("in") == 0
+    assert node.avoided == {"a": ["12D3"]}
+
+
 def test_summary_says_that_nothing_was_checked_and_why(node, capsys):
     write("in/a", "a")
     node.evidence = {"unchecked": "too large"}

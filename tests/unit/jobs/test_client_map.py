@@ -45,6 +45,7 @@ class UpperCaseNode:
         self.extra, self.call_errors = {}, []
         self.running = set()
         self.is_response_lost = False
+        self.suspects = []
 
     async def call(self, method, params, *, timeout_s, on_progress=None):
         if method == "job_run":
@@ -55,6 +56,8 @@ class UpperCaseNode:
         elif method == "job_end":
             self.totals.append(params)
             self._ended.set()
+        elif method == "info":
+            return {"suspects": self.suspects}
         elif method == "call_end":
             self.call_errors.append(params["error"])
         elif method == "job_submit":
@@ -405,3 +408,30 @@ def test_results_of_an_executor_that_is_caught_later_raise_and_are_repeated(node
 
     assert [each.executor for each in _run([b"a", b"b", b"c"])] == ["carol"] * 3
     assert len(node.reports) == 5
+
+
+@pytest.mark.parametrize("output_dir", [None, "out"])
+def test_results_of_an_executor_that_another_job_catches_raise(node, output_dir):
+    submit = node._submit
+
+    def catch_bob_elsewhere(params, on_progress):
+        node.suspects = ["bob"]
+        return submit(params, on_progress)
+
+    node._submit = catch_bob_elsewhere
+    with Client() as client, pytest.raises(SpotCheckError, match="bob failed"):
+        list(client.map(MODULE, [b"a"], output_dir=output_dir))
+
+    assert client.suspects == {"bob"}
+    assert not list(Path().glob("out/[!.]*"))
+
+
+@pytest.mark.parametrize("output_dir", [None, "out"])
+def test_executor_that_is_trusted_again_does_not_fail_later_jobs(node, output_dir):
+    mismatch = {"executor": "bob", "reason": "output_sha256"}
+    node.extra = {"spot_check": {"verdict": "confirmed", "mismatches": [mismatch]}}
+    with Client() as client:
+        client.submit(MODULE, b"a").result()
+        node.extra = {}
+
+        assert _outputs(client.map(MODULE, [b"b"], output_dir=output_dir)) == [b"B"]
