@@ -85,7 +85,9 @@ class Record:
     def plus(self, ending: AssignmentOutcome) -> Self:
         """Return a copy with the counter for `ending` incremented."""
         counts = {name: getattr(self, name) for name in OUTCOMES}
-        if self.tasks >= MAX_COUNTED_TASKS:
+        # Halving erases a single mismatch, so it must not be due soon after one.
+        limit = MAX_COUNTED_TASKS // (2 if ending == "contradicted" else 1)
+        if self.tasks >= limit:
             counts = {name: count // 2 for name, count in counts.items()}
         counts[ending] += 1
         return replace(self, **counts)

@@ -49,6 +49,15 @@ def test_recent_outcomes_outweigh_old_ones():
     assert record.reliability < Fraction(1, 2)
 
 
+def test_executor_remains_suspect_however_long_its_history_is():
+    for earlier in range(MAX_COUNTED_TASKS + 1):
+        record = Record(completed=earlier).plus("contradicted")
+        for _ in range(MAX_COUNTED_TASKS // 2 - 1):
+            record = record.plus("completed")
+
+        assert record.contradicted, earlier
+
+
 def test_least_recently_used_executor_is_evicted():
     history = ExecutorHistory()
     for number in range(MAX_EXECUTORS):
