@@ -52,12 +52,7 @@ class Counterparties:
         Raises:
             StoreError: The channels cannot be read.
         """
-        return cls(
-            peer_id
-            for channel in await channels.list()
-            if channel.is_open and (channel.life is None or channel.life.was_funded)
-            for peer_id in (channel.terms.payer, channel.terms.payee)
-        )
+        return cls(await channels.counterparties())
 
     def add(self, peer_id: PeerId) -> None:
         self._peer_ids.add(peer_id)

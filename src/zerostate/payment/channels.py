@@ -36,7 +36,12 @@ from zerostate.payment.model import (
     decode_settlement,
 )
 from zerostate.payment.state import ChannelState
-from zerostate.payment.store.rows import ChannelRow, PaymentStatus
+from zerostate.payment.store.rows import (
+    ChannelRow,
+    PaymentStatus,
+    counterparty_ids,
+    latest_channels,
+)
 from zerostate.payment.watchtower.client import SubmissionCounts
 from zerostate.units import Minor
 
@@ -414,6 +419,22 @@ class ChannelManager(ChannelHandlers):
         """Return summaries of all channels, oldest first."""
         rows = await self._ledger.store.channels()
         return tuple(view_of(row) for row in rows)
+
+    async def latest_views(
+        self, max_settled: int
+    ) -> tuple[tuple[ChannelView, ...], int]:
+        """Like `views`, but omit all but the newest settled channels, and also count those.
+
+        A busy node settles thousands in a week, and each summary verifies signatures.
+        """
+        rows, omitted = await self._ledger.store.read(
+            lambda connection: latest_channels(connection, max_settled)
+        )
+        return tuple(view_of(row) for row in rows), omitted
+
+    async def counterparties(self) -> set[PeerId]:
+        """Return the peers with which a channel has been open, and funded if it needs to be."""
+        return await self._ledger.store.read(counterparty_ids)
 
     async def get(self, channel_id: ChannelId) -> ChannelState:
         """Return a channel's stored state.

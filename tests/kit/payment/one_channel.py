@@ -61,8 +61,9 @@ class OneChannel:
 
     receipt: TxReceipt | None = RECEIPT
 
-    async def views(self):
-        return (self.now,)
+    async def latest_views(self, max_settled):
+        is_omitted = self.now.phase == "settled" and not max_settled
+        return ((), 1) if is_omitted else ((self.now,), 0)
 
     async def view(self, channel_id):
         if channel_id != CHANNEL:

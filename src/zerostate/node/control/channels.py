@@ -20,7 +20,6 @@ from zerostate.node.progress import Progress
 from zerostate.p2p.background import open_background, start_clean
 from zerostate.payment import ChannelManager
 from zerostate.payment.chain import TxReceipt
-from zerostate.payment.lifecycle import Phase
 from zerostate.payment.model import ChannelView
 from zerostate.units import Minor
 
@@ -58,11 +57,8 @@ class ChannelCommands:
 
         ``omitted`` counts the settled ones beyond the newest `MAX_LISTED_SETTLED`.
         """
-        views = await self._channels.views()
-        settled = [view.channel_id for view in views if view.phase == Phase.SETTLED]
-        omitted = set(settled[:-MAX_LISTED_SETTLED])
-        listed = (view for view in views if view.channel_id not in omitted)
-        return {"channels": [*map(self._as_json, listed)], "omitted": len(omitted)}
+        views, omitted = await self._channels.latest_views(MAX_LISTED_SETTLED)
+        return {"channels": [*map(self._as_json, views)], "omitted": omitted}
 
     async def show(self, params: Params, _progress: Progress) -> Mapping[str, object]:
         return self._as_json(await self._channels.view(_channel_id(params)))
@@ -104,8 +100,8 @@ class ChannelCommands:
         ``errors`` has the reason for each channel that could not be closed.
         """
         force, wait = flag(params, "force"), flag(params, "wait")
-        views = await self._channels.views()
-        pending = [view.channel_id for view in views if view.phase != Phase.SETTLED]
+        views, _ = await self._channels.latest_views(0)
+        pending = [view.channel_id for view in views]
         errors = await self._close_each(pending, force=force, wait=False)
         if wait:
             # Only now, so that all challenge windows run concurrently.

@@ -181,6 +181,31 @@ def payable_channel_ids(
     return [ChannelId(channel_id) for (channel_id,) in rows]
 
 
+def latest_channels(
+    connection: sqlite3.Connection, max_settled: int
+) -> tuple[list["ChannelRow"], int]:
+    """Return the unsettled and the newest settled channels, oldest first, and count the rest."""
+    rows = connection.execute(
+        f"{CHANNELS} WHERE phase IS NOT 'settled' OR channel_id IN ("  # noqa: S608  # a constant
+        "SELECT channel_id FROM channels JOIN lifecycle USING (channel_id) "
+        "WHERE phase = 'settled' ORDER BY created_unix_ns DESC, channel_id DESC LIMIT ?"
+        ") ORDER BY created_unix_ns, channel_id",
+        (max_settled,),
+    ).fetchall()
+    ((total,),) = connection.execute("SELECT count(*) FROM channels")
+    return [channel_row(row) for row in rows], total - len(rows)
+
+
+def counterparty_ids(connection: sqlite3.Connection) -> set[PeerId]:
+    """Return the peers of the agreed channels, except those that lack their deposit."""
+    rows = connection.execute(
+        "SELECT DISTINCT peer_id FROM channels LEFT JOIN lifecycle USING (channel_id) "
+        "WHERE agreed IS NOT NULL AND (phase IS NULL OR settlement IS NOT NULL "
+        "OR phase NOT IN ('opening', 'settled'))"
+    )
+    return {PeerId(peer_id) for (peer_id,) in rows}
+
+
 def has_running_task(connection: sqlite3.Connection, channel_id: ChannelId) -> bool:
     """Return whether a task has only interim payments on the channel."""
     ((exists,),) = connection.execute(

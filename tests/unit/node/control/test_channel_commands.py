@@ -163,10 +163,10 @@ async def test_list_omits_the_oldest_settled_channels(call):
     settled = replace(VIEW, phase="settled", settlement=SETTLEMENT)
     later = [replace(settled, channel_id=new_channel_id()) for _ in range(3000)]
 
-    async def views():
-        return (VIEW, *later)
+    async def latest_views(max_settled):
+        return (VIEW, *later[-max_settled:]), len(later) - max_settled
 
-    call.channels.views = views
+    call.channels.latest_views = latest_views
     result = await call("list")
     assert [each["channel_id"] for each in result["channels"]] == [
         view.channel_id for view in (VIEW, *later[-MAX_LISTED_SETTLED:])

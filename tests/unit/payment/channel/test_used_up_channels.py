@@ -5,8 +5,9 @@ import pytest
 from kit.payment.chain_parties import MemoryWorld
 from kit.payment.parties import PAYEE, PAYER, open_pair
 from zerostate.errors import PaymentError, PeerUnreachableError, RemoteError
-from zerostate.payment import ExpectedStream
+from zerostate.payment import ExpectedStream, channels
 from zerostate.payment.channel.closure import PATIENCE_S
+from zerostate.payment.channel.ledger import load_row
 from zerostate.units import Minor
 
 
@@ -121,6 +122,26 @@ async def test_closed_unfunded_channels_do_not_count_towards_the_limit(tmp_path)
         for manager in (pair.payer, pair.payee):
             assert await phases_of(manager) == ["open", *["settled"] * 3]
             assert {(v.paid, v.funded) for v in await manager.views()} == {(600, False)}
+
+
+async def test_old_settled_channels_are_not_verified_again(pair, monkeypatch):
+    channel_ids = []
+    for price in (900, 800, 700, 600):
+        channel_ids.append(await pay(pair, price))
+        await pair.payer.close_used_up(PAYEE.peer_id)
+        pair.payer._ctx.clock.advance(1)
+    verified = []
+
+    def verify(row):
+        verified.append(row.channel_id)
+        return load_row(row)
+
+    monkeypatch.setattr(channels, "load_row", verify)
+    views, omitted = await pair.payer.latest_views(1)
+
+    assert await pair.payer.counterparties() == {PAYEE.peer_id}
+    assert [view.channel_id for view in views] == verified == channel_ids[2:]
+    assert omitted == 2
 
 
 async def test_payee_closes_unfunded_channel(pair):
