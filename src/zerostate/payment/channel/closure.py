@@ -148,7 +148,7 @@ class Closer:
 
     async def on_channel_close(self, author: PeerId, body: bytes) -> bytes:
         channel_id, proposal = wire.decode_channel_close(body)
-        if not self._ctx.has_chain:
+        if is_unfunded(await self._ctx.ledger.stored(channel_id)):
             return await self._unfunded.on_channel_close(author, channel_id, proposal)
         async with self._ctx.lock_channel(channel_id, peer_id=author) as channel:
             channel.require(Role.PAYEE)

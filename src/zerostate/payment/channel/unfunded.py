@@ -72,8 +72,6 @@ class UnfundedCloser:
     ) -> bytes:
         async with self._ledger.locks.hold(channel_id):
             state = await self._ledger.load(channel_id, Role.PAYEE, peer_id=author)
-            if state.life not in {None, _CLOSED}:
-                raise PaymentError(f"cannot close {channel_id}: no chain is configured")
             _require_synced(state)
             if proposal.final.net != state.balance_payee:
                 raise StaleStateError(

@@ -21,6 +21,7 @@ from zerostate.payment.chain.follower import EventFollower
 from zerostate.payment.channel.context import ChannelContext
 from zerostate.payment.channel.maintenance import Inspector, Maintenance, Operations
 from zerostate.payment.channel.settlement import ReorgMonitor
+from zerostate.payment.channel.unfunded import is_unfunded
 from zerostate.payment.lifecycle import (
     Dispute,
     LifecycleChange,
@@ -114,8 +115,9 @@ class Watcher:
 
     async def on_channel_request(self, author: PeerId, body: bytes) -> bytes:
         request = wire.decode_channel_request(body)
-        if not self._ctx.has_chain and request.kind is wire.RequestKind.CLOSE:
-            # Without a chain, no loop runs, and a close takes a single request.
+        row = await self._ctx.ledger.stored(request.channel_id)
+        if is_unfunded(row) and request.kind is wire.RequestKind.CLOSE:
+            # The loop serves only funded channels, and this close takes a single request.
             await self._ctx.ledger.load(request.channel_id, Role.PAYER, peer_id=author)
             await self._maintenance.execute_request(request)
             return wire.encode_channel_requested(request.channel_id)

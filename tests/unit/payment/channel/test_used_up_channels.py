@@ -158,6 +158,15 @@ async def test_payee_closes_unfunded_channel(pair):
     assert await phases_of(pair.payer) == await phases_of(pair.payee) == ["settled"]
 
 
+@pytest.mark.parametrize("closer", ["payer", "payee"])
+async def test_unfunded_channel_is_closed_after_the_peers_adopt_a_chain(world, closer):
+    async with open_pair(world.directory) as pair:
+        channel_id = await pay(pair, 600)
+    async with world.started() as pair:
+        await getattr(pair, closer).close(channel_id)
+        assert await phases_of(pair.payer) == await phases_of(pair.payee) == ["settled"]
+
+
 async def test_unfunded_close_is_retried_after_a_lost_response(pair):
     channel_id = await pay(pair, 600)
 
