@@ -1,6 +1,7 @@
 """Task recovery after the requester's node stops mid-task."""
 
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import pytest
 import trio
@@ -9,6 +10,7 @@ from kit.node.task_world import IDENTITIES, TASKS, open_world
 from zerostate.node.control.recovery import TaskRecovery
 from zerostate.node.control.server import CommandError
 from zerostate.node.control.tasks import TaskCommands
+from zerostate.units import NS_PER_S
 
 PRICE = {"base": 10, "per_gigafuel": 0, "max_total": 10}
 
@@ -143,3 +145,23 @@ async def test_unrecorded_payment_is_not_repeated_after_restart(tmp_path):
             await until_paid(tasks, task_id)
         assert await paid_by(layers) == 10
         assert len(await layers.payments.channels.views()) == 1
+
+
+async def test_run_time_of_a_resumed_task_includes_that_before_the_restart(
+    tmp_path, monkeypatch
+):
+    async with open_world(tmp_path) as world:
+        layers = world.layers["requester"]
+        task_id = await submit_and_die(layers, tmp_path, layers.pending, "save", 2)
+        pending = layers.pending.get(task_id)
+        since_ns = pending.since_unix_ns - 600 * NS_PER_S
+        await layers.pending.save(task_id, replace(pending, since_unix_ns=since_ns))
+        send, receive = trio.open_memory_channel(1)
+
+        async def observe(_selector, _assignments, _task, failed, *_cause, **_options):
+            await send.send(trio.current_time() - failed.assignment.offered_s)
+            await trio.sleep_forever()
+
+        monkeypatch.setattr("zerostate.node.task.requester.find_another", observe)
+        async with recovered_commands(layers):
+            assert await receive.receive() >= 600

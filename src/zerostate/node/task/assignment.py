@@ -180,7 +180,9 @@ class Assignments:
         Returns:
             An assignment whose `returned` event is set when the executor reports back.
         """
-        resumed = Assignment(lost.files, lost.expected, is_accepted=True)
+        resumed = Assignment(
+            lost.files, lost.expected, lost.offered_s, is_accepted=True
+        )
         self._lost_assignments[lost.expected.task_id] = resumed
         return resumed
 

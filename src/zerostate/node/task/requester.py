@@ -57,6 +57,7 @@ from zerostate.node.task.reported_failures import ReportedFailures, Work
 from zerostate.node.task.spot_checks import SpotChecker
 from zerostate.node.tracing import RerunSpan, TaskSpanRecorder, link_check
 from zerostate.telemetry import TraceCarrier
+from zerostate.units import NS_PER_S
 
 MAX_EXECUTORS: Final = 3
 """Maximum number of executors tried in turn, so that a module cannot crash them all."""
@@ -330,7 +331,9 @@ class Requester:
         else:
             task.report.executor = pending.expected.executor
             task.report.is_outstanding = True
-            earlier = Assignment(await task.files.load(), pending.expected)
+            age_ns = max(0, self._parts.clock.wall_ns() - pending.since_unix_ns)
+            offered_s = trio.current_time() - age_ns / NS_PER_S
+            earlier = Assignment(await task.files.load(), pending.expected, offered_s)
             cause = PeerLostError(f"the node restarted while {earlier.executor} had it")
             accepted = await reassign(
                 AcceptedTask(None, earlier), cause, delay_s=RESULT_WAIT_S

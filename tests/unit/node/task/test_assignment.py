@@ -311,6 +311,15 @@ async def lose(harness, name):
     return harness.assignments.allow_late_result(lost)
 
 
+async def test_run_time_of_a_lost_executor_counts_from_its_request(autojump_clock):
+    async with open_assignments() as harness:
+        harness.does("b", harness.accept)
+        lost = await harness.assign("b")
+        await trio.sleep(600)
+
+        assert harness.assignments.allow_late_result(lost).offered_s == lost.offered_s
+
+
 async def test_lost_executor_may_deliver_result_before_reassignment(
     autojump_clock,
 ):
