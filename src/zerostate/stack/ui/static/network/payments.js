@@ -40,7 +40,7 @@ export function paymentsCard({ peers, estimated, partial }) {
       "p",
       { class: "hint" },
       "From the spans of the requesters that export to this stack. For a node's own records, run ",
-      h("code", {}, "zerostate channel list"),
+      h("code", {}, "zerostate channel balance"),
       ".",
     ),
   );
