@@ -403,6 +403,14 @@ def test_suspect_output_that_cannot_be_replaced_is_deleted(node, capsys):
     assert (outputs(), node.submitted) == ({}, ["a", "a"])
 
 
+def test_files_of_a_suspect_output_are_deleted_too(node):
+    write("in/a", "write")
+    node.on_submit = lambda: node.suspects.append("12D3")
+
+    assert run("in") != 0
+    assert outputs() == {}
+
+
 def test_outputs_of_an_executor_that_is_trusted_again_are_paid_once(node):
     write("in/a", "a")
     node.suspects = ["12D3"]

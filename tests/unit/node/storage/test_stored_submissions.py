@@ -44,10 +44,12 @@ def files_in(directory):
     ]
 
 
-async def test_submission_survives_restart(tmp_path):
+@pytest.mark.parametrize("spot_check_ratio", [None, 0.0, 0.5])
+async def test_submission_survives_restart(tmp_path, spot_check_ratio):
     task_id = new_task_id()
-    await PendingTaskStore(tmp_path).save(task_id, PENDING, (SUBMISSION, FILES))
-    assert await PendingTaskStore(tmp_path).submission(task_id) == (SUBMISSION, FILES)
+    submitted = replace(SUBMISSION, spot_check_ratio=spot_check_ratio), FILES
+    await PendingTaskStore(tmp_path).save(task_id, PENDING, submitted)
+    assert await PendingTaskStore(tmp_path).submission(task_id) == submitted
 
 
 @pytest.mark.parametrize("end", ["dropped", "ended", "unknown"])

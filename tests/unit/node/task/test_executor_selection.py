@@ -15,6 +15,7 @@ from zerostate.errors import (
     ManifestError,
     NoExecutorError,
 )
+from zerostate.guild.turns import TURN_S
 from zerostate.ids import new_task_id
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.history import ExecutorHistory
@@ -273,3 +274,16 @@ async def test_busy_executor_misses_its_turn(autojump_clock):
         network.joins_late("busy")
 
         assert {await network.run() for _ in range(4)} == {"idle"}
+
+
+async def test_disconnected_executor_delays_no_task(autojump_clock):
+    async with open_network(near=ANY_PRICE, gone=ANY_PRICE) as network:
+        network.delay("gone", 0.02)
+        assert await network.run() == "near"
+        await network.world.host("gone").vanish()
+        await network.world.peers["a"].wait_lost(id_of("gone"))
+        started_s = trio.current_time()
+
+        await network.find()
+
+        assert trio.current_time() - started_s < TURN_S

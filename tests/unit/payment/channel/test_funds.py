@@ -45,6 +45,14 @@ async def test_totals_count_each_channel_once_and_survive_a_restart(world):
         assert totals(pair) == expected
 
 
+async def test_withdrawn_earnings_are_no_longer_redeemable(world):
+    async with world.started() as pair, pair.watching():
+        channel_id = await pair.open(1000)
+        await pair.pay(channel_id, 300)
+        await pair.payee.withdraw(channel_id, to_payee=Minor(200))
+        assert totals(pair)[1] == Amounts(earned=300, redeemable=100)
+
+
 async def test_totals_follow_a_settlement_with_an_older_state(world):
     async with world.started() as pair:
         channel_id = await pair.open(1000)
@@ -69,6 +77,14 @@ async def test_channel_needs_no_chain_until_it_is_used_up(world):
         await require(pair, 200)
         with pytest.raises(ChainUnreachableError, match="no open channel covers"):
             await require(pair, 5000)
+
+
+async def test_open_channel_does_not_admit_a_task_beyond_the_account(world):
+    async with world.started() as pair:
+        await pair.pay(await pair.open(1000), 10)
+        await pair.payer.funds.read()
+        with pytest.raises(InsufficientBalanceError, match="the task may cost"):
+            await require(pair, FUNDS)
 
 
 async def test_unfinished_opening_needs_the_chain(world):
