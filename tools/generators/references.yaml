@@ -116,7 +116,7 @@ plumbing:
   zerostate.stack.config: [StackUrls]
   zerostate.p2p.logs: [keep_libp2p_quiet]
   GuildService: [join_last_if, dissolve_soon, is_member_of_a_guild, end_expired, sweep]
-  ChannelManager: [reach_chain, begun_on]
+  ChannelManager: [reach_chain, begun_on, latest_views, counterparties]
   TaskRunner: [current_span, cache_counts]
   zerostate.execution.signed_manifest: [seal_document, is_sealed]
   P2PTracer: [record_dht, record_health, record_repeat, record_peers]
