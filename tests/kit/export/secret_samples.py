@@ -64,8 +64,15 @@ SECRETS = {
             *("seed phrase".replace(" ", "_"), "AccountKey", "secret"),
         )
         for operator in ("=", ": ", " = ", "%3D", '": "', "': '", '\\": \\"', '="')
+    ]
+    + [
+        (f'form {{"user[password]": "{BODY}"}}', BODY),
+        (f"/login?user[password]={BODY}&next=1", BODY),
+        (f"/login?data%5Bapi_key%5D={BODY}", BODY),
     ],
     "token": [
+        (f"/cart;jsessionid={BODY}", BODY),
+        (f"/sso?SAMLResponse={BODY}", BODY),
         *(
             (f"{name}{operator}{BODY}", BODY)
             for name in ("token", "access_token", "id-token", "Token", "refreshToken")
@@ -142,6 +149,7 @@ SECRETS = {
 }
 
 HARMLESS = [
+    "[credentials]: loaded from the environment",
     "",
     "task_request",
     "12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5",

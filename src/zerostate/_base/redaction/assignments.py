@@ -26,6 +26,9 @@ Edit: TypeAlias = tuple[int, int, str]
 
 _END: Final = r"(?=[\s,;&)\]}\"'`\\]|::|\.(?!\S)|$)"
 
+_FIELD_END: Final = rf"(?:(?:\]|%5d)(?==|%3d|{QUOTE}))?"
+"""The bracket of a form's nested field, as in ``user[password]=x``."""
+
 
 def _compile(pattern: str) -> re.Pattern[str]:
     return re.compile(pattern, re.ASCII)
@@ -35,7 +38,7 @@ def assignment_pattern(names: str, *, needs_quote_for_colon: bool = False) -> st
     """Build a lower-case pattern that matches `names` followed by an assignment operator."""
     colon = "(?(quote):|(?!))" if needs_quote_for_colon else ":(?!:)|%3a"
     return (
-        rf"(?P<name>{names})(?P<quote>{QUOTE})?+(?P<gap>[ \t]*+)"
+        rf"(?P<name>{names}){_FIELD_END}(?P<quote>{QUOTE})?+(?P<gap>[ \t]*+)"
         rf"(?P<operator>={{2,3}}(?=[ \t\"'])|=>|:=|=|%3d|{colon})[ \t]*+"
     )
 

@@ -31,7 +31,8 @@ class PortableRule(NamedTuple):
 
 _QUOTE: Final = r"""\\*["']"""
 _GAP: Final = r"(?:\s|\\+[nrt])"
-_OPERATOR: Final = rf"(?:{_QUOTE})?{_GAP}*(?:[=:]|%3[ad])"
+_FIELD_END: Final = r"(?:\]|%5d)?"
+_OPERATOR: Final = rf"{_FIELD_END}(?:{_QUOTE})?{_GAP}*(?:[=:]|%3[ad])"
 _NEXT_ITEM: Final = rf"{_QUOTE},{_GAP}*b?{_QUOTE}"
 _HEADERS: Final = "authorization|cookie"
 _OPTION: Final = "--(?:[a-z]+-){0,3}(?:password|token|api-key|client-secret)"
@@ -117,7 +118,7 @@ PORTABLE_RULES: Final[Mapping[str, PortableRule]] = {
     ),
     "assignment": PortableRule(
         rf"(?i)(?:{NAMES}){_OPERATOR}",
-        rf"(?i)((?:{NAMES}|token)(?:{_QUOTE})? ?(?:=>|=|:) ?){_STRING}",
+        rf"(?i)((?:{NAMES}|token){_FIELD_END}(?:{_QUOTE})? ?(?:=>|=|:) ?){_STRING}",
     ),
     "sql_password": PortableRule(
         rf"(?i){PASSWORD_NAMES}(?: for |{_GAP}+[en]?{_QUOTE})|identified{_GAP}+(?:by|with)",
@@ -149,7 +150,7 @@ PORTABLE_RULES: Final[Mapping[str, PortableRule]] = {
     "token": PortableRule(
         rf"(?i)(?:token|{PARAMETER_NAMES}|(?:[?&;]|%26|u0026)(?:sig|key|auth)){_OPERATOR}"
         r"|(?:sig|key|auth)(?:=|%3d)",
-        rf"(?i)((?:{NAMES}|token|signature|[?&](?:sig|key|auth))=){_UNQUOTED}",
+        rf"(?i)((?:{NAMES}|token|{PARAMETER_NAMES}|[?&](?:sig|key|auth)){_FIELD_END}=){_UNQUOTED}",
     ),
     "labelled_token": PortableRule("(?i)(?:token|(?:api|secret) key):"),
     "url_password": PortableRule(

@@ -24,7 +24,7 @@ NAMES: Final = (
 """Pattern of the lower-case names of passwords and keys."""
 
 PARAMETER_NAMES: Final = (
-    r"signature|session[._-]?key|connection[._-]?string"
+    r"signature|session[._-]?key|connection[._-]?string|jsessionid|phpsessid|samlresponse"
     r"|(?:api|access|private|secret|signing)\.key"
 )
 """Names of secrets in parameters and JSON, but not in prose or as keys of attributes."""

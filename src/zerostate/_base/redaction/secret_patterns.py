@@ -160,7 +160,9 @@ def _has_secret_name(folded: str) -> bool:
         or ("k" in folded and "cookie" in folded)
         or ("w" in folded and ("pwd" in folded or "jwt" in folded))
         or ("g" in folded and ("sig" in folded or "string" in folded))
-        or ("m" in folded and "mnemonic" in folded)
+        or ("m" in folded and ("mnemonic" in folded or "saml" in folded))
+        or "jsessionid" in folded
+        or "phpsessid" in folded
     )
 
 
@@ -360,7 +362,7 @@ SECRET_PATTERNS: Final[tuple[SecretPattern | SecretSearch, ...]] = (
     ),
     _secret_pattern(
         "token",
-        "token|sig|key|string|auth",
+        "token|sig|key|string|auth|sess|saml",
         # "unexpected token: x" is prose; "token=x" and '"token": x' are not.
         assignment_pattern(
             f"token|{_QUERY_NAMES}|{_ESCAPED_SIGNATURE}|{PARAMETER_NAMES}",
