@@ -126,7 +126,7 @@ def run_liar(seed, share):
         result = await honest(*arguments)
         return replace(result, output=WRONG) if dice.random() < share else result
 
-    TaskRunner._run = run  # noqa: SLF001
+    TaskRunner._run = run  # noqa: SLF001  # the injected fault
     sys.exit(entry_point())
 
 

@@ -120,8 +120,8 @@ def _spot_check_lines(response: Response) -> Iterator[Line]:
         yield one_line(f"warning: not reproduced from {executor}: {reason}"), True
     check = spot_check_of(response)
     if check is None and response.get("receipt"):
-        reason = response.get("unchecked")
-        yield one_line(f"check    none{f': {reason}' if reason else ''}"), False
+        why = response.get("unchecked")
+        yield one_line(f"check    none{f': {why}' if why else ''}"), False
     if check is not None:
         for executor, reason in check.mismatches:
             yield one_line(f"rejected {executor}, not paid: {reason}"), True
