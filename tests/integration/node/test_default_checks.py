@@ -1,11 +1,15 @@
 """The spot checks that a requester runs without any option."""
 
+from functools import partial
+
 import trio
 
+from integration.node.test_interrupted_tasks import ignore_progress, recovered_commands
 from integration.node.test_lost_executors import FIRST, SECOND, paid_by
 from integration.node.test_spot_checks import EXECUTORS, corrupt
 from kit.node.task_world import open_world
 from zerostate.execution.examples import sha256_module
+from zerostate.execution.runner import TaskRunner
 from zerostate.node.submission import JobPart
 from zerostate.node.task import check_policy
 
@@ -27,6 +31,31 @@ async def test_executor_that_always_lies_has_no_result_accepted(tmp_path):
             (None, SECOND)
         }
         assert {m.executor for each in reports for m in each.mismatches} == {FIRST}
+        assert FIRST not in await paid_by(world)
+
+
+async def test_restart_during_a_check_resumes_the_check(tmp_path, monkeypatch):
+    is_checking = trio.Event()
+
+    async def hang(*_arguments):
+        is_checking.set()
+        await trio.sleep_forever()
+
+    async with open_world(tmp_path, **EXECUTORS) as world:
+        corrupt(world)
+        layers = world.layers["requester"]
+        with monkeypatch.context() as patch:
+            patch.setattr(TaskRunner, "run_again", hang)
+            async with trio.open_nursery() as nursery:
+                job = JobPart("job")
+                nursery.start_soon(partial(world.run, sha256_module(), job=job))
+                await is_checking.wait()
+                nursery.cancel_scope.cancel()
+        (task_id,) = layers.pending.all()
+        async with recovered_commands(layers) as commands:
+            result = await commands.result({"task_id": task_id}, ignore_progress)
+
+        assert result["task"]["executor"] == SECOND
         assert FIRST not in await paid_by(world)
 
 

@@ -89,9 +89,11 @@ class CheckPolicy:
 
     def turn(self, executor: PeerId) -> AbstractAsyncContextManager[object]:
         """Return the context in which results wait for the check of a doubtful executor."""
-        state = self._executor(executor)
-        is_doubtful = state.is_refuted or self.is_new(executor)
-        return state.turn if is_doubtful else nullcontext()
+        is_doubtful = self.is_doubtful(executor)
+        return self._executor(executor).turn if is_doubtful else nullcontext()
+
+    def is_doubtful(self, executor: PeerId) -> bool:
+        return self._executor(executor).is_refuted or self.is_new(executor)
 
     def is_new(self, executor: PeerId) -> bool:
         """Return whether no recent check has confirmed an output of `executor`."""

@@ -98,7 +98,7 @@ class SpotChecker:
         self._parts: Final = parts
         self._slots: Final = trio.Semaphore(workers)
         self._random: Final = secrets.SystemRandom().random
-        self._policies: Final = BoundedDict[str, CheckPolicy](MAX_POLICIES)
+        self._policies: Final = BoundedDict[tuple[str, str], CheckPolicy](MAX_POLICIES)
         self._runner: TaskRunner | None = None
         self._starting: trio.Event | None = None
         self._start_error = ""
@@ -196,17 +196,20 @@ class SpotChecker:
             return
         executor, submission = assignment.executor, task.submission
         manifest = assignment.files.manifest
-        key = submission.job.job_id if submission.job else manifest.module_sha256
+        key = (submission.job.job_id if submission.job else "", manifest.module_sha256)
         policy = self._policies.get(key) or CheckPolicy(self._random)
         self._policies[key] = policy
         observed_s = trio.current_time() - assignment.offered_s
         judged = Result(receipt, manifest.price, observed_s)
         assignment.is_persisted = False  # in case the wait is cancelled
+        if policy.is_doubtful(executor):
+            await self._store_submission(task)
         async with policy.turn(executor):
             if not policy.select(judged, samples=submission.spot_check_ratio is None):
                 is_new = policy.is_new(executor)
                 task.report.unchecked_reason = _TOO_LARGE if is_new else ""
                 return
+            await self._store_submission(task)
             try:
                 await check()
             except SpotCheckError:
@@ -214,6 +217,16 @@ class SpotChecker:
                 raise
             if task.report.spot_check == "confirmed":
                 policy.confirm(judged)
+
+    async def _store_submission(self, task: Task) -> None:
+        """Let a restart resume the task, instead of accepting its result as a late one."""
+        store, task_id = self._parts.pending, task.report.task_id
+        if store.has_submission(task_id):
+            return
+        submitted = task.submission, await task.files.load()
+        if (pending := store.get(task_id)) is not None:
+            with suppress(StoreUnavailableError):  # the check needs no disk
+                await store.save(task_id, pending, submitted)
 
     async def _check(
         self, assignment: Assignment, result: pb.TaskResult, task: Task, run: RunCheck
