@@ -1,5 +1,6 @@
 """`init_tracer` and the handle that controls tracing for the process."""
 
+import atexit
 import logging
 import os
 import weakref
@@ -17,6 +18,7 @@ from zerostate.telemetry.export import (
     ExportPipeline,
     LedgerSnapshot,
     SpanLedger,
+    exit_hooks,
     final_flush,
 )
 from zerostate.telemetry.export.lost_spans import Loss, LossFormat
@@ -27,6 +29,7 @@ from zerostate.telemetry.propagators import install_configured_propagator
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
 from zerostate.telemetry.recorder.encode import SpanEncoder
 from zerostate.telemetry.recorder.redaction import Redactor
+from zerostate.telemetry.recorder.unfinished_spans import abort_work
 from zerostate.telemetry.running_spans.running import RunningSpanReporter
 from zerostate.telemetry.runtime import native, real_time
 from zerostate.telemetry.sanitising import Sanitiser, build_sanitiser
@@ -218,7 +221,13 @@ class TelemetryHandle:
             self._pools.start()
         if self._recorder is not None:
             final_flush.add(self._recorder)
+            # Registered after the pipeline's handler, so that it runs before the last export.
+            atexit.register(self._abort_work)
         return process_provider.install(self.provider)
+
+    def _abort_work(self) -> None:
+        if self._recorder is not None and not exit_hooks.is_exit_intercepted:
+            abort_work(self._recorder.open_spans.spans())
 
     def _logs_timeout_s(self) -> float:
         stats = self.log_stats()
@@ -288,6 +297,7 @@ class TelemetryHandle:
                 self._running.shutdown(max(0.0, deadline_s - monotonic()))
         finally:
             final_flush.remove(self._recorder)
+            atexit.unregister(self._abort_work)
             self._ended.set()
         return self._is_flushed
 

@@ -25,10 +25,7 @@ from zerostate.telemetry.program.command_line import SERVER_PACKAGES
 from zerostate.telemetry.program.exit_code import observe_exit
 from zerostate.telemetry.program.stop_signals import before_stop_handlers
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
-from zerostate.telemetry.recorder.unfinished_spans import (
-    end_unfinished,
-    work_in_progress,
-)
+from zerostate.telemetry.recorder.unfinished_spans import abort_work, end_unfinished
 from zerostate.telemetry.runtime import native
 from zerostate.telemetry.runtime.hidden_frame import HIDDEN_FRAME
 from zerostate.telemetry.runtime.import_hooks import when_imported
@@ -225,7 +222,7 @@ class RootSpan:
             script_id = None if self._is_service else self.span_id or None
             end_unfinished(self._other_spans(), failure, script_id)
             return
-        self._abort_work()
+        abort_work(self._other_spans())
         for span in reversed(self._other_spans()):
             span.end_early()
 
@@ -235,13 +232,6 @@ class RootSpan:
         spans = self._provider.open_spans.spans()
         return [span for span in spans if span is not self._span]
 
-    def _abort_work(self) -> None:
-        """Fail the requests and jobs of other threads and tasks, which will never finish."""
-        # The exiting thread has done its work, even if a library has left the span open.
-        own_trace_id = trace.get_current_span().get_span_context().trace_id
-        others = [span for span in self._other_spans() if span.trace_id != own_trace_id]
-        end_unfinished(work_in_progress(others), "the process exited")
-
     @property
     def _is_service(self) -> bool:
         """Whether the program waits for work until it is stopped."""
@@ -249,7 +239,7 @@ class RootSpan:
 
     def exit(self, *, code: int | None = None, failure: str = "") -> None:
         """End the span with the given outcome, or else with that of the main module."""
-        self._abort_work()
+        abort_work(self._other_spans())
         span = self._span
         if not self.identity():
             return

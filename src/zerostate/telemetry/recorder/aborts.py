@@ -42,6 +42,16 @@ def is_waiting(attributes: Mapping[str, object]) -> bool:
     )
 
 
+def is_unanswered(kind: SpanKind, attributes: Mapping[str, object]) -> bool:
+    """Return whether a span is an HTTP request whose response has not begun."""
+    return (
+        kind is SpanKind.SERVER
+        and any(key in attributes for key in _METHOD_KEYS)
+        and not any(key in attributes for key in _STATUS_KEYS)
+        and not is_waiting(attributes)
+    )
+
+
 def fails_work(
     error: BaseException, kind: SpanKind, attributes: Mapping[str, object]
 ) -> bool:
@@ -52,11 +62,8 @@ def fails_work(
         return True
     if attributes.get(attr.CANCELLED):
         return False  # the span already has an outcome
-    if kind is not SpanKind.SERVER:
-        return True
     # Cancellation is also the normal way in which a caller leaves a stream or an RPC.
-    is_http = any(key in attributes for key in _METHOD_KEYS)
-    return is_http and not any(key in attributes for key in _STATUS_KEYS)
+    return kind is not SpanKind.SERVER or is_unanswered(kind, attributes)
 
 
 def is_unwinding(error: BaseException) -> bool:

@@ -15,7 +15,7 @@ from opentelemetry.util.types import AnyValue, Attributes
 from typing_extensions import override
 
 from zerostate.telemetry.export.snapshot import DropReason
-from zerostate.telemetry.recorder.aborts import fails_work, is_unwinding
+from zerostate.telemetry.recorder.aborts import fails_work, is_unanswered, is_unwinding
 from zerostate.telemetry.recorder.attributes import (
     PlainAttributes,
     clean_mapping,
@@ -263,12 +263,15 @@ class RecordedSpan(RewritableView, Span):
         )
 
     def _check_for_abort(self, error: BaseException) -> None:
-        is_outer = self.detail and self.detail.outer_exception_id == id(error)
-        if (
-            not is_outer
-            and fails_work(error, self.kind, self.raw_attributes)
-            and is_unwinding(error)
-        ):
+        if self.detail and self.detail.outer_exception_id == id(error):
+            return
+        if isinstance(error, GeneratorExit):
+            # A stop has bypassed the hook that would exit the span's context manager, so
+            # the garbage collector closes it. The stop's exception is gone by now.
+            is_open = self.end_time is None and self.status.is_unset
+            if is_open and is_unanswered(self.kind, self.raw_attributes):
+                self.set_status(StatusCode.ERROR, "aborted without a response")
+        elif fails_work(error, self.kind, self.raw_attributes) and is_unwinding(error):
             self.record_abort(error)
 
     def end_early(self) -> None:

@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
-from opentelemetry.trace import SpanKind, StatusCode
+from opentelemetry.trace import SpanKind, StatusCode, get_current_span
 
-from zerostate.telemetry.recorder.aborts import is_waiting
+from zerostate.telemetry.recorder.aborts import is_unanswered, is_waiting
 from zerostate.telemetry.recorder.bits import WORK
 from zerostate.telemetry.recorder.span import RecordedSpan
 
@@ -32,13 +32,18 @@ def end_unfinished(
         span.end_early()
 
 
-def work_in_progress(spans: Sequence[RecordedSpan]) -> list[RecordedSpan]:
-    """Return the requests and jobs among `spans`, with their descendants, in that order."""
+def abort_work(spans: Sequence[RecordedSpan]) -> None:
+    """Fail the requests and jobs among `spans`, which the exiting process will never finish."""
+    own_trace_id = get_current_span().get_span_context().trace_id
     selected: dict[int, RecordedSpan] = {}
     for span in spans:
-        if span.bits & WORK or span.parent_id in selected:
+        # The exiting thread has done its work, even if a library has left the span open.
+        is_done = span.trace_id == own_trace_id and not is_unanswered(
+            span.kind, span.raw_attributes
+        )
+        if (span.bits & WORK and not is_done) or span.parent_id in selected:
             selected[span.span_id] = span
-    return list(selected.values())
+    end_unfinished(list(selected.values()), "the process exited")
 
 
 def _is_wait(span: RecordedSpan) -> bool:

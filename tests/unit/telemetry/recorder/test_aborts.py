@@ -16,7 +16,9 @@ HTTP = {"http.request.method": "GET"}
         (SpanKind.SERVER, HTTP, asyncio.CancelledError, True),
         (SpanKind.CONSUMER, {}, KeyboardInterrupt, True),
         (SpanKind.CONSUMER, {}, asyncio.CancelledError, True),
-        (SpanKind.SERVER, HTTP, GeneratorExit, False),
+        (SpanKind.SERVER, HTTP | {"http.status_code": 200}, GeneratorExit, False),
+        (SpanKind.SERVER, HTTP | {"url.scheme": "ws"}, GeneratorExit, False),
+        (SpanKind.CONSUMER, {}, GeneratorExit, False),
         (SpanKind.SERVER, {"url.scheme": "ws"}, SystemExit, False),
         (SpanKind.SERVER, {"http.scheme": "wss"}, SystemExit, False),
         (SpanKind.SERVER, {"rpc.system": "grpc"}, asyncio.CancelledError, False),
@@ -46,6 +48,15 @@ def test_group_fails_an_rpc_unless_it_has_only_cancellations(
         raise BaseExceptionGroup("stop", [asyncio.CancelledError(), other()])
 
     assert (recording.only.status.status_code is StatusCode.ERROR) == is_failed
+
+
+def test_request_whose_block_is_collected_before_a_response_has_failed(recording):
+    span = recording.tracer.start_span("GET", kind=SpanKind.SERVER, attributes=HTTP)
+    block = trace.use_span(span, end_on_exit=True)
+    block.__enter__()
+    del block
+
+    assert recording.only.status.description == "aborted without a response"
 
 
 def test_job_that_starts_while_a_stop_is_handled_has_not_failed(recording):
