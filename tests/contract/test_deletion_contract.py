@@ -3,6 +3,7 @@
 import asyncio
 import json
 from math import inf
+from urllib.parse import quote, quote_plus
 
 import pytest
 
@@ -150,7 +151,7 @@ def with_value(place, value, key="k"):
 
 
 @on("durable", "clickhouse")
-@pytest.mark.parametrize("word", ["Zoë&co@example.com", "4711"])
+@pytest.mark.parametrize("word", ["Zoë&co@example.com", "Ann Lee", "4711"])
 def test_deletion_by_word_covers_attributes_of_stored_and_late_records(
     with_stores, word
 ):
@@ -158,7 +159,12 @@ def test_deletion_by_word_covers_attributes_of_stored_and_late_records(
     in_array = {"arrayValue": {"values": [text]}}
     nested = {"kvlistValue": {"values": [{"key": "to", "value": in_array}]}}
     other = {"stringValue": "other"}
+    in_url = {"stringValue": f"/u?to={quote_plus(word.upper())}"}
     matching = [
+        *(with_value(place, in_url) for place in ("record", "resource", "scope")),
+        log_request(text_record(f"GET /u?to={quote_plus(word)}", T0_NS)),
+        log_request(text_record(f"GET /?next={quote(quote_plus(word))}", T0_NS)),
+        log_request(text_record(json.dumps({"url": quote(word, "@")}), T0_NS)),
         *(with_value(place, text) for place in ("record", "resource", "scope")),
         with_value("record nested", nested),
         with_value("resource nested", nested),

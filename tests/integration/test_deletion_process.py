@@ -2,6 +2,7 @@
 
 import json
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from urllib.parse import quote
 
 import httpx
 import pytest
@@ -132,15 +133,27 @@ def test_deletion_by_word_covers_attributes_and_names_other_mentions(tmp_path, c
         assert main([*delete, "--service", "shop"]) == 0
 
 
-def test_deletion_by_word_names_spans_that_have_it_in_escaped_json(tmp_path, capsys):
+def test_deletion_by_word_names_spans_that_have_it_encoded(tmp_path, capsys):
+    word = "René+a@example.org"
+    texts = json.dumps(word), quote(word), quote(word.upper(), "@"), quote(quote(word))
     with StackProcess(tmp_path) as stack:
         options = ["--yes", "--url", stack.ready["ui"]]
-        export(stack, "traces", call(1, json.dumps({"to": "René"}))[0].payload)
+        for number, text in enumerate(texts, 1):
+            export(stack, "traces", call(number, text)[0].payload)
 
-        assert main(["logs", "--delete", "René", *options]) == 3
-        query = capsys.readouterr().err.rpartition("` with ")[2].strip()
+        record = text_record("request", 1)
+        record.attributes.add(key="url.query").value.string_value = quote(word)
+        export(stack, "logs", log_request(record))
+
+        # Together, the words have more forms than one query can hold.
+        delete = ["logs", "--delete", word, "né+a@example", *options]
+        assert main(delete) == 3
+        printed = capsys.readouterr()
+        assert "[matches in url.query]" in printed.out
+        query = printed.err.rpartition("` with ")[2].strip()
         assert main(["trace", "delete", query, *options]) == 0
-        assert main(["logs", "--delete", "René", *options]) == 0
+        assert "deleted 4 traces" in capsys.readouterr().out
+        assert main(delete) == 0
 
 
 class Destination(BaseHTTPRequestHandler):

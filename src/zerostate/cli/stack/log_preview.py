@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
+from urllib.parse import unquote_plus
 
 from zerostate.cli.stack.logs import lines_of
 from zerostate.cli.text import display_name
@@ -23,6 +24,7 @@ def _matching_keys(record: Mapping[str, object], words: Sequence[str]) -> Iterat
         for attribute in attributes:
             searched = attribute if owner is record else attribute["value"]
             texts = [text.lower() for text in _texts(searched)]
+            texts += [unquote_plus(text).lower() for text in texts]
             if any(word.lower() in text for word in words for text in texts):
                 yield attribute["key"]
 

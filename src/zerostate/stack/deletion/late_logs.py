@@ -10,7 +10,7 @@ from zerostate.stack.otlp.protobuf_decode import attribute_of
 from zerostate.stack.patterns import Pattern, compile_pattern
 from zerostate.stack.store import LogQuery
 from zerostate.stack.store.evaluation.values import strings_in
-from zerostate.stack.store.model.log_patterns import escaped_word_pattern
+from zerostate.stack.store.model.log_patterns import encoded_word_pattern
 from zerostate.stack.store.model.log_templates import fill_template
 from zerostate.stack.store.model.logs import StoredLog
 from zerostate.stack.store.model.records import SpanOrigin
@@ -60,7 +60,7 @@ class _Matcher:
 
 
 def _pattern(word: str) -> Pattern:
-    return compile_pattern(escaped_word_pattern(word))
+    return compile_pattern(encoded_word_pattern(word))
 
 
 def _stored_log(entry: LogEntry) -> StoredLog:

@@ -12,7 +12,9 @@ from zerostate.stack.pipelines.exporters.file import FileSettings
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import Store, TraceQuery
 from zerostate.stack.store.factory import SharedStore
+from zerostate.stack.store.model.log_patterns import encoded_words
 from zerostate.stack.traceql import parse
+from zerostate.stack.traceql.fields import MAX_SEARCH_CHARS
 from zerostate.stack.traceql.syntax import SpansetExpression
 
 _MAX_NAMED_METRICS: Final = 10
@@ -63,24 +65,31 @@ async def other_mentions(
     Raises:
         QueryDeadlineError: A search timed out.
     """
-    traceql = f"{{ {' && '.join(map(_mentions, words))} }}"
-    spans = parse(traceql).root
-    assert isinstance(spans, SpansetExpression)  # noqa: S101  # it has no metrics function
-    query = TraceQuery(traceql=spans, timeout_s=timeout_s)
-    has_spans = await matching_traces(store.reader, running, query, 1)
+
+    async def has_spans(condition: str) -> bool:
+        spans = parse(f"{{ {condition} }}").root
+        assert isinstance(spans, SpansetExpression)  # noqa: S101  # it has no metrics function
+        query = TraceQuery(traceql=spans, timeout_s=timeout_s)
+        return bool(await matching_traces(store.reader, running, query, 1))
+
+    conditions: list[str] = []
+    for word in words:
+        terms = list(map(_contains, encoded_words(word)))
+        if len(terms) > 1:
+            # A query has room for few texts, so it gets only the forms that occur.
+            terms = [term for term in terms if await has_spans(term)]
+        if not terms:
+            conditions.clear()
+            break
+        conditions.append(f"({' || '.join(terms)})" if len(terms) > 1 else terms[0])
+    condition = " && ".join(conditions)
+    traceql = f"{{ {condition} }}" if condition and await has_spans(condition) else ""
     metrics = await store.eraser.find_metrics(words, _MAX_NAMED_METRICS + 1, timeout_s)
-    return list(_describe(traceql if has_spans else "", metrics))
+    return list(_describe(traceql, metrics))
 
 
-def _mentions(word: str) -> str:
-    """Return the TraceQL condition for `word`, also as JSON in a string would escape it."""
-    # A search ignores case, but the escapes of a letter's two cases differ.
-    cases = (word, word.lower(), word.title(), word.upper())
-    escaped = [json.dumps(each)[1:-1] for each in cases if each.lower() == word.lower()]
-    forms = (*escaped, json.dumps(word, ensure_ascii=False)[1:-1], word)
-    texts = {text.lower(): text for text in forms}.values()
-    terms = [f"contains({json.dumps(text, ensure_ascii=False)})" for text in texts]
-    return f"({' || '.join(terms)})" if len(terms) > 1 else terms[0]
+def _contains(text: str) -> str:
+    return f"contains({json.dumps(text[:MAX_SEARCH_CHARS], ensure_ascii=False)})"
 
 
 def _describe(traceql: str, metrics: Sequence[str]) -> Iterator[str]:

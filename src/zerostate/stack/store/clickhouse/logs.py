@@ -46,9 +46,10 @@ from zerostate.stack.store.clickhouse.stringify import stringified_conditions
 from zerostate.stack.store.context.result_memory import reserve
 from zerostate.stack.store.model.log_patterns import (
     documents_of,
-    escaped_word_pattern,
+    encoded_word_pattern,
     field_pattern,
     path_of,
+    url_marks,
 )
 from zerostate.stack.store.model.log_templates import (
     MAX_TEMPLATE_CHARS,
@@ -406,19 +407,21 @@ def attributes_condition(attributes: str, word: str) -> exp.Expr:
         f"arrayConcat(mapKeys({attributes}), mapValues({attributes}), "
         "mapValues(ResourceAttributes), mapValues(ScopeAttributes))"
     )
-    # Nested values are JSON, which may escape any character.
-    match = _matches(exp.column("text"), escaped_word_pattern(word)).sql("clickhouse")
+    # Nested values are JSON, which may escape any character, and strings may be URLs.
+    match = _matches(exp.column("text"), encoded_word_pattern(word)).sql("clickhouse")
     return exp.Var(this=f"arrayExists(text -> {match}, {texts})")
 
 
 def _mentions(message: str, word: str) -> exp.Expr:
     body = exp.column("Body")
-    is_escaped = exp.and_(
-        *(call("position", body, exp.convert(char)) > 0 for char in '\\"'),
-        _matches(body, escaped_word_pattern(word)),
-    )
+
+    def has(char: str) -> exp.Expr:
+        return call("position", body, exp.convert(char)) > 0
+
+    has_marks = exp.or_(exp.and_(*map(has, '\\"')), *map(has, url_marks(word)))
+    is_encoded = exp.and_(has_marks, _matches(body, encoded_word_pattern(word)))
     texts = exp.Var(this=message), exp.Var(this=_FILLED)
-    return exp.or_(*(contains(text, word) for text in texts), is_escaped)
+    return exp.or_(*(contains(text, word) for text in texts), is_encoded)
 
 
 def _stored_log(fields: dict[str, Any]) -> StoredLog:

@@ -1,12 +1,14 @@
-"""RE2 patterns that find words and fields in JSON text, however its encoder has escaped them.
+"""RE2 patterns that find words and fields, however JSON or a URL has encoded them.
 
 Every backend applies these patterns to the stored text. A JSON parser would need many times
 the memory of a batch of records, and no two parsers accept the same numbers.
 """
 
+import json
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final
+from urllib.parse import quote, quote_plus
 
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.model.attribute_text import attribute_text
@@ -19,6 +21,9 @@ _EXACT_DEPTH: Final = 10
 """After a value that is nested more deeply, a field matches at any depth."""
 
 _SHORT_ESCAPES: Final = dict(zip('"\\/\b\f\n\r\t', '"\\/bfnrt', strict=True))
+
+_KEPT_IN_URLS: Final = ("", "!'()*", "/", "/:@", "!#$&'()*+,/:;=?@[]")
+"""The punctuation that common encoders of parameters, paths and whole URLs leave as it is."""
 
 _BARE_VALUE: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?|NaN|-?Infinity")
 _INTEGER: Final = re.compile(r"-?[0-9]+")
@@ -39,13 +44,52 @@ _MEMBER: Final = rf'[{{](?:{_skipped(_EXACT_DEPTH)},)?\s*"'
 _COLON: Final = r'"\s*:\s*'
 
 
-def escaped_word_pattern(word: str) -> str:
-    """Return a case-insensitive pattern for a word with any of its characters escaped.
+def encoded_word_pattern(word: str) -> str:
+    """Return a case-insensitive pattern for a word with any of its characters encoded.
 
-    An escape may have several backslashes, as in JSON within a string of JSON.
+    JSON escapes and percent-encoding may be repeated, as in JSON within a string of JSON,
+    or a URL within the query of another.
     """
     cases = ({char, char.lower(), char.upper(), char.title()} for char in word)
-    return "(?i)" + "".join(_any_form(chars, r"\\+") for chars in cases)
+    return "(?i)" + "".join(
+        "(?:" + "|".join([_any_form(chars, r"\\+"), *_url_forms(chars)]) + ")"
+        for chars in cases
+    )
+
+
+def url_marks(word: str) -> str:
+    """Return the characters of which a text has one if `word` is URL-encoded in it."""
+    return "%+" if " " in word else "%"
+
+
+def encoded_words(word: str) -> list[str]:
+    """Return `word` and its usual encodings, for a search that takes no pattern and ignores case."""
+    forms = [word, json.dumps(word, ensure_ascii=False)[1:-1]]
+    # The encodings of a letter's two cases differ.
+    for cased in (word, word.lower(), word.title(), word.upper()):
+        if cased.lower() == word.lower():
+            forms.append(json.dumps(cased)[1:-1])
+            for encode in (quote, quote_plus):
+                in_urls = [encode(_utf8(cased), kept) for kept in _KEPT_IN_URLS]
+                forms += [*in_urls, quote(in_urls[0])]
+    distinct: dict[str, str] = {}
+    for form in forms:
+        distinct.setdefault(form.lower(), form)
+    return list(distinct.values())
+
+
+def _url_forms(chars: set[str]) -> list[str]:
+    """Return the patterns of the percent-encodings of some characters."""
+    forms = [
+        "".join(f"%(?:25)*{byte:02x}" for byte in _utf8(char))
+        for char in sorted(chars)
+        if len(char) == 1
+    ]
+    return [*forms, r"\+", "%(?:25)*2b"] if " " in chars else forms
+
+
+def _utf8(text: str) -> bytes:
+    return text.encode(errors="surrogatepass")
 
 
 def documents_of(key: str) -> dict[str, list[str]]:

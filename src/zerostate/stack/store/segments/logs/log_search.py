@@ -16,7 +16,7 @@ from zerostate.errors import QueryDeadlineError
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.aggregates.exception_shapes import EXCEPTION_KEYS
 from zerostate.stack.store.model.json_text import member_text
-from zerostate.stack.store.model.log_patterns import escaped_word_pattern
+from zerostate.stack.store.model.log_patterns import encoded_word_pattern, url_marks
 from zerostate.stack.store.model.log_templates import (
     MAX_TEMPLATE_CHARS,
     PLACEHOLDER,
@@ -48,7 +48,10 @@ from zerostate.stack.store.segments.logs.structured_logs import (
     inspect_bodies,
 )
 from zerostate.stack.store.segments.read.tag_filter import TagFilter
-from zerostate.stack.store.segments.read.text_search import attributes_condition
+from zerostate.stack.store.segments.read.text_search import (
+    attributes_condition,
+    contains_any,
+)
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.trace_analysis.reading.log_fields import OBJECT_START
 
@@ -72,7 +75,8 @@ _CONTAINS: Final = parse_one(
             regexp_extract_all(body, {_BYTES}, 1), x -> hex(from_base64(x))
         ), ' '), :text, 'i')
     ELSE regexp_matches(coalesce(nullif(body, ''), event_name), :text, 'i')
-        OR contains(body, '\\') AND contains(body, '"') AND regexp_matches(body, :escaped)
+        OR (contains(body, '\\') AND contains(body, '"') OR :has_url_marks)
+        AND regexp_matches(body, :encoded)
     END
     """,
     dialect="duckdb",
@@ -296,12 +300,13 @@ def _contains(word: str) -> exp.Expr:
         r"\s*".join(map(escape, filter(None, _SPACED_PUNCTUATION.split(form))))
         for form in dict.fromkeys([word, encode_basestring(word)[1:-1]])
     )
-    escaped = escaped_word_pattern(word)
+    encoded = encoded_word_pattern(word)
     return exp.replace_placeholders(
         _CONTAINS,
         text=exp.convert(escape(word)),
-        json=exp.convert("|".join([*patterns, escaped])),
-        escaped=exp.convert(escaped),
+        json=exp.convert("|".join([*patterns, encoded])),
+        encoded=exp.convert(encoded),
+        has_url_marks=contains_any(exp.column("body"), url_marks(word)),
     )
 
 

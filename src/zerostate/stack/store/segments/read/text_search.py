@@ -9,7 +9,7 @@ from sqlglot import exp
 
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.evaluation.values import values_contain
-from zerostate.stack.store.model.log_patterns import escaped_word_pattern
+from zerostate.stack.store.model.log_patterns import encoded_word_pattern, url_marks
 from zerostate.stack.store.queries.expressions import call, not_null
 from zerostate.stack.store.segments.format.columns import OVERFLOW, attribute_key
 from zerostate.stack.store.segments.format.segment_metadata import SegmentLabels
@@ -57,14 +57,24 @@ def attributes_condition(word: str, labels: Sequence[SegmentLabels]) -> exp.Expr
         _in_origin(exp.column("resource"), text),
         _in_origin(exp.column("scope"), text),
     ]
-    # A string may hold JSON, in which the letters of a name are often escaped.
-    pattern = exp.convert(escaped_word_pattern(word))
     names = {name for each in labels for name in each.columns.values}
-    for name in (OVERFLOW, *sorted(n for n in names if n.endswith((":s", ":j")))):
-        value = exp.cast(exp.column(name, quoted=True), "VARCHAR")
-        has_escapes = call("contains", value, exp.convert("\\"))
-        terms.append(exp.and_(has_escapes, call("regexp_matches", value, pattern)))
+    strings = OVERFLOW, *sorted(n for n in names if n.endswith((":s", ":j")))
+    terms += (_has_encoded(exp.column(name, quoted=True), word) for name in strings)
+    for column in map(exp.column, ("resource", "scope")):
+        in_values = _has_encoded(_origin_values(column), word)
+        terms.append(exp.case().when(_has_encoded(column, word), in_values))
     return or_false(exp.or_(*terms, copy=False))
+
+
+def contains_any(text: exp.Expr, chars: str) -> exp.Expr:
+    return exp.or_(*(call("contains", text, exp.convert(char)) for char in chars))
+
+
+def _has_encoded(value: exp.Expr, word: str) -> exp.Expr:
+    """Return the condition for `word` in a string that holds JSON or a URL."""
+    text, pattern = exp.cast(value, "VARCHAR"), exp.convert(encoded_word_pattern(word))
+    has_marks = contains_any(text, "\\" + url_marks(word))
+    return exp.and_(has_marks, call("regexp_matches", text, pattern))
 
 
 def exemplars_condition(word: str) -> exp.Expr:
@@ -72,7 +82,9 @@ def exemplars_condition(word: str) -> exp.Expr:
 
     def in_exemplar(exemplar: exp.Expr) -> exp.Expr:
         attributes = call("struct_extract", exemplar, exp.convert("attributes"))
-        return _json_contains(attributes, word.lower())
+        return exp.or_(
+            _json_contains(attributes, word.lower()), _has_encoded(attributes, word)
+        )
 
     return or_false(any_of(exp.column("exemplars"), in_exemplar))
 
@@ -106,9 +118,12 @@ def _in_resources(text: str, labels: Sequence[SegmentLabels]) -> Iterator[exp.Ex
 
 def _in_origin(column: exp.Expr, text: str) -> exp.Expr:
     """Return the condition for the attribute values of a resource or a scope."""
-    values = call("json_extract", column, exp.convert("$.attributes.*"))
-    in_values = _json_contains(call("to_json", values), text)
+    in_values = _json_contains(_origin_values(column), text)
     return exp.case().when(_json_contains(column, text), in_values)
+
+
+def _origin_values(column: exp.Expr) -> exp.Expr:
+    return call("to_json", call("json_extract", column, exp.convert("$.attributes.*")))
 
 
 def _may_be_unquoted(text: str) -> bool:
