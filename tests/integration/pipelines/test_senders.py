@@ -239,6 +239,16 @@ def test_http_sender_follows_redirect_within_its_origin(status) -> None:
     assert second.headers["authorization"] == first.headers["authorization"]
 
 
+def test_http_sender_keeps_data_after_a_web_page() -> None:
+    bodies = b"<html>Sign in</html>", b"", b"OK", b"{}"
+    script = (Reply(200, {"Content-Type": "text/html"}, body) for body in bodies)
+    with Receiver(*script) as receiver:
+        error, *others = over_http({"traces_endpoint": receiver.url}, times=4)
+    assert type(error) is RetryableError
+    assert "a web page" in str(error)
+    assert others == [SENT] * 3
+
+
 def test_http_sender_keeps_data_after_unsafe_or_endless_redirects() -> None:
     with Receiver() as other:
         script = (

@@ -137,6 +137,23 @@ def test_transient_status_is_retryable(status: int) -> None:
     assert outcome == RetryableFailure(str(status), f"HTTP {status}", 7)
 
 
+@pytest.mark.parametrize(
+    ("content_type", "body", "outcome"),
+    [
+        ("text/html; charset=utf-8", b"\n<!DOCTYPE html>Sign in", RetryableFailure),
+        ("text/html", b"", ExportSuccess),
+        ("text/html", b"OK", ExportSuccess),
+        ("text/plain", b"<accepted>", ExportSuccess),
+        ("application/json", b"{}", ExportSuccess),
+    ],
+)
+def test_success_status_is_no_delivery_only_with_a_web_page(
+    content_type, body, outcome
+):
+    with Receiver(Reply(200, {"Content-Type": content_type}, body)) as receiver:
+        assert type(send_once(receiver)) is outcome
+
+
 @pytest.mark.parametrize("status", [301, 307, 400, 401, 403, 404, 413, 500, 501])
 def test_other_statuses_and_redirects_are_permanent_failures(status: int) -> None:
     with Receiver(

@@ -37,6 +37,7 @@ class Reply(NamedTuple):
     is_success: bool
     body: bytes
     retry_after_s: float
+    content_type: str
 
 
 @final
@@ -112,7 +113,10 @@ class HttpClient:
                 "check the endpoint and the credentials"
             )
         delay_s = parse_retry_after(response.headers.get("Retry-After", ""))
-        return Reply(response.status_code, response.is_success, body, delay_s or 0)
+        content_type = response.headers.get("Content-Type", "")
+        return Reply(
+            response.status_code, response.is_success, body, delay_s or 0, content_type
+        )
 
     async def aclose(self) -> None:
         await self._client.aclose()

@@ -9,6 +9,7 @@ from http import HTTPStatus
 from typing import Final, Literal, final
 from urllib.parse import urlsplit
 
+from zerostate._base.web_pages import WEB_PAGE_PROBLEM, is_web_page
 from zerostate.stack.otlp import read_export_response, read_status
 from zerostate.stack.otlp.attribute_changes import PipelineSignal
 from zerostate.stack.pipelines.exporters.auth import Credentials
@@ -131,16 +132,19 @@ class HttpSender:
 
     async def send(self, request: bytes) -> tuple[int, str]:
         content = await asyncio.to_thread(self._encode, request)
-        status, is_success, body, delay_s = await self._client.post(
+        status, is_success, body, delay_s, content_type = await self._client.post(
             content, self._credentials.headers()
         )
         # Not every server responds in the request's encoding, or declares the one it uses.
         document = _json_object(body)
+        problem = f"{self._client.origin} responded with {status}"
         if is_success:
+            if is_web_page(content_type, body):
+                # As after a redirect, the data stays queued for the corrected endpoint.
+                raise RetryableError(f"{problem} and {WEB_PAGE_PROBLEM}")
             return (
                 _partial_success(document) if document else read_export_response(body)
             )
-        problem = f"{self._client.origin} responded with {status}"
         if detail := str(document.get("message") or read_status(body)).strip():
             problem += f": {detail}"
         if status in _RETRYABLE_STATUSES:

@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 
 from typing_extensions import override
 
+from zerostate._base.web_pages import WEB_PAGE_PROBLEM, is_web_page
 from zerostate.telemetry.export.batch import (
     ExportSuccess,
     Outcome,
@@ -167,6 +168,10 @@ def _outcome(response: HttpResponse, expected: _Format) -> Outcome:
     content_type = response.headers.get("content-type", "")
     is_readable = content_type.startswith(expected.content_type)
     if response.status in _SUCCESS:
+        if is_web_page(content_type, response.body):
+            # Nothing was stored, and a portal or a maintenance page may go away.
+            problem = f"HTTP {response.status} with {WEB_PAGE_PROBLEM}"
+            return RetryableFailure("web_page", problem)
         return expected.read_response(response.body) if is_readable else ExportSuccess()
     text = expected.read_status(response.body) if is_readable else ""
     message = f"HTTP {response.status}" + (f": {text}" if text else "")
