@@ -240,7 +240,7 @@ def trace_tail(
     """Stream new traces until Ctrl-C.
 
     Takes the same filters as 'zerostate trace find'. With --json, prints one object per
-    line.
+    line. A trace that arrives 5 minutes or more after its end is omitted.
     """
     from zerostate.cli.trace.search import Conditions, follow, words_to_traceql
 
