@@ -45,9 +45,7 @@ class DuplicateIdentities:
 
     def _is_duplicated(self, peer_id: PeerId) -> bool:
         path = self._peers.path(peer_id)
-        # Several peers may join with one invite, whose key is their identity until then.
-        is_invitee = self._peers.access.is_invitee(peer_id)
-        return path is not None and path.is_duplicated and not is_invitee
+        return path is not None and path.is_duplicated
 
     def _describe(self, peer_id: PeerId) -> str:
         name = self._group.name_of(peer_id) if self._group else None

@@ -176,6 +176,9 @@ class HostListener(Protocol):
         has authenticated the peer.
         """
 
+    def is_restricted(self, peer_id: PeerId) -> bool:
+        """Return whether a connected peer may use only `GROUP_PROTOCOL` and ping."""
+
     def connected(self, peer_id: PeerId) -> None:
         """Handle the first connection to `peer_id`, which starts its session."""
 

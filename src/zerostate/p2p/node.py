@@ -75,13 +75,12 @@ class PeerNode:
         watchdog = Watchdog(parts, self._connections, pings)
 
         def watch(peer_id: PeerId) -> None:
-            if parts.access.is_invitee(peer_id):
-                parts.start(self._expire_invitee, peer_id)
-                return
             self._connections.arrived(peer_id)
             parts.start(watchdog.guard, peer_id)
             parts.start(self.health.watch, peer_id)
 
+        self._invitees = events.invitees
+        self._invitees.on_arrival = lambda p: parts.start(self._expire_invitee, p)
         clock = ClockServer(parts.clock, counts=parts.counts)
         events.attach(
             on_arrival=watch,
@@ -106,7 +105,7 @@ class PeerNode:
 
     async def _expire_invitee(self, peer_id: PeerId) -> None:
         with trio.move_on_after(INVITEE_SESSION_S) as scope:
-            await self.wait_lost(peer_id)
+            await self._invitees.wait_lost(peer_id)
         if scope.cancelled_caught:
             await self.disconnect(peer_id)
 

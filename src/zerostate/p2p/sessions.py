@@ -109,11 +109,16 @@ class HostEvents:
 
     Until `attach` is called, connections are only recorded, streams wait and gossip is
     dropped.
+
+    Attributes:
+        invitees: The sessions of invites' keys. These are no peers, so they are absent
+            from the node's sessions, its hooks and its spans.
     """
 
     def __init__(self, presence: SessionTracker, access: AccessList) -> None:
         self._presence = presence
         self._access = access
+        self.invitees: Final = SessionTracker()
         self._attached: Final = trio.Event()
         self._on_arrival: Callable[[PeerId], None] = lambda _peer_id: None
         self._on_loss: Callable[[PeerId], None] = presence.left
@@ -140,11 +145,18 @@ class HostEvents:
     def admits(self, pending: PendingConnection) -> bool:
         return self._access.admits(pending)
 
+    def is_restricted(self, peer_id: PeerId) -> bool:
+        # The only denied peers that `admits` lets in are invitees.
+        return self._access.refusal(peer_id) is not None
+
     def connected(self, peer_id: PeerId) -> None:
-        if self._presence.arrived(peer_id):
+        if self.is_restricted(peer_id):
+            self.invitees.arrived(peer_id)
+        elif self._presence.arrived(peer_id):
             self._on_arrival(peer_id)
 
     def disconnected(self, peer_id: PeerId) -> None:
+        self.invitees.left(peer_id)
         self._on_loss(peer_id)
 
     def protocols(self) -> frozenset[str]:

@@ -39,6 +39,9 @@ class Recorder:
         self.newcomers.append(newcomer)
         return self.wanted(newcomer)
 
+    def is_restricted(self, peer_id):
+        return False
+
     def connected(self, peer_id):
         self.presence.append(("connected", peer_id))
 

@@ -28,6 +28,7 @@ from zerostate.node.group.template import endpoint_of
 from zerostate.p2p import P2PConfig, P2PTracer, open_peer_node
 from zerostate.p2p.messages.frames import write_frame
 from zerostate.p2p.node import INVITEE_SESSION_S
+from zerostate.testing import SpanRecorder
 from zerostate.testing.network import MemoryNetwork
 
 OWNER, ALICE, BOB, KEY = (Identity(bytes([n]) * 32) for n in (1, 2, 3, 4))
@@ -47,13 +48,14 @@ class World:
     def __init__(self, directory, stack):
         self.directory, self.stack = directory, stack
         self.network, self.clock = MemoryNetwork(), SteppedClock()
+        self.recorder = SpanRecorder()
 
     async def peer(self, identity, group=OWNER.peer_id):
         return await self.stack.enter_async_context(
             open_peer_node(
                 P2PConfig(group=group, dht=False, health_interval_s=0),
                 identity,
-                tracer=P2PTracer(),
+                tracer=P2PTracer(self.recorder.provider),
                 clock=self.clock,
                 opener=self.network.opener(identity),
             )
@@ -169,7 +171,19 @@ async def test_invite_key_can_only_join_and_is_disconnected(
         await trio.sleep(INVITEE_SESSION_S + 1)
 
         assert not handled
-        assert not world.hub.connected()
+        assert not invitee.connected()
+
+
+@pytest.mark.parametrize("uses", [1, 2])
+async def test_invite_key_is_not_reported_as_a_peer(open_world, autojump_clock, uses):
+    async with open_world() as world:
+        arrivals = []
+        world.hub.tell_arrivals(arrivals.append)
+
+        await world.join(await world.group.invite(60, uses), ALICE)
+
+    assert not arrivals
+    assert not world.recorder.spans
 
 
 @pytest.mark.parametrize("cause", ["expired", "used up", "revoked"])

@@ -32,6 +32,7 @@ CALLS = {
     ),
     "incoming connections come here": (Swarm, "self._handle_inbound_connection("),
     "all connections are added here": (Swarm, "await self.add_conn("),
+    "services learn of connections here": (Swarm.add_conn, "self.notify_connected("),
     "connections are trimmed here": (Swarm, "self._trim_connections("),
     "streams are served here": (SwarmConn, "self.swarm.common_stream_handler("),
     "tasks of connections start here": (Swarm.add_conn, "self.manager.run_task("),

@@ -39,6 +39,7 @@ from zerostate.p2p._libp2p.gate import ConnectionGate
 from zerostate.p2p._libp2p.gossip import ReportingRouter
 from zerostate.p2p._libp2p.packets import last_received_s
 from zerostate.p2p._libp2p.relay import Libp2pRelays
+from zerostate.p2p._libp2p.restriction import enforce_restrictions
 from zerostate.p2p._libp2p.stream import Libp2pStream, open_stream
 from zerostate.p2p._libp2p.yamux import UnreadLimit
 from zerostate.p2p.address import parse_peer_address
@@ -151,6 +152,9 @@ class Libp2pHost:
             host.set_stream_handler(
                 TProtocol(protocol), partial(self._serve, protocol=protocol)
             )
+        enforce_restrictions(host, listener, self._tracker)
+        # Last, so that it also guards the streams of restricted peers.
+        guard.watch_streams(self._swarm)
 
     async def listen(self, addresses: tuple[str, ...]) -> None:
         """Listen on `addresses`; raise `PortInUseError` if any cannot be bound."""

@@ -113,7 +113,6 @@ def libp2p_host(config: P2PConfig, identity: Identity) -> HostOpener:
         async with open_background() as nursery:
             guard = ExceptionBarrier()
             host = build_host(identity, config.listen, config.announce)
-            guard.watch_streams(cast("Swarm", host.get_network()))
             pubsub, router = build_gossip(host, guard)
             wrapped = Libp2pHost(
                 host,
