@@ -13,6 +13,7 @@ from zerostate.errors import (
     ConfigError,
     InvalidQueryError,
     P2PError,
+    PeerDeniedError,
     PeerUnreachableError,
     StoreCorruptError,
     WireError,
@@ -74,11 +75,9 @@ class World:
 
     async def join(self, invite, identity, name="peer"):
         """Join, and return the roster or the error."""
-        opener, own = map(self.network.opener, (invite.key, identity))
+        opener = self.network.opener(invite.key)
         try:
-            _, roster = await join_group(
-                invite, identity, name, self.clock, opener, member_opener=own
-            )
+            _, roster = await join_group(invite, identity, name, self.clock, opener)
         except P2PError as exc:
             return exc
         return roster
@@ -141,7 +140,7 @@ async def test_single_use_invite_survives_a_lost_response(
 
         assert ALICE.peer_id in (await world.join(invite, ALICE)).members
         assert ALICE.peer_id in (await world.join(invite, ALICE)).members
-        assert isinstance(await world.join(invite, BOB), PeerUnreachableError)
+        assert isinstance(await world.join(invite, BOB), PeerDeniedError)
 
 
 async def test_non_member_cannot_connect_to_owner_or_member(open_world, autojump_clock):
@@ -154,14 +153,17 @@ async def test_non_member_cannot_connect_to_owner_or_member(open_world, autojump
                 await stranger.connect(peers.addresses[0])
 
 
+@pytest.mark.parametrize("is_revoked", [False, True])
 @pytest.mark.parametrize("message_type", ["task_offer", "guild_join"])
 async def test_invite_key_can_only_join_and_is_disconnected(
-    open_world, autojump_clock, message_type
+    open_world, autojump_clock, message_type, is_revoked
 ):
     async with open_world() as world:
         handled = []
         world.hub.handle(message_type, handled.append)
         invite = await world.group.invite(60, 9)
+        if is_revoked:
+            await world.group.revoke(invite.key.peer_id)
         invitee = await world.peer(invite.key)
         await invitee.connect(world.hub.addresses[0])
 
@@ -186,22 +188,67 @@ async def test_invite_key_is_not_reported_as_a_peer(open_world, autojump_clock, 
     assert not world.recorder.spans
 
 
-@pytest.mark.parametrize("cause", ["expired", "used up", "revoked"])
-async def test_invalid_invite_admits_nobody(open_world, autojump_clock, cause):
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("cause", ["has expired", "is used up", "was revoked"])
+async def test_invalid_invite_admits_nobody(
+    open_world, autojump_clock, caplog, cause, is_restarted
+):
+    caplog.set_level("INFO", "zerostate.node")
     async with open_world() as world:
         invite = await world.group.invite(60, 2)
-        if cause == "expired":
+        if cause == "has expired":
             world.clock.offset_s = 61
-        elif cause == "revoked":
+        elif cause == "was revoked":
             await world.group.revoke(invite.key.peer_id)
         else:
             for identity in (ALICE, KEY):
                 assert isinstance(await world.join(invite, identity), Roster)
+        if is_restarted:
+            await world.group.invite(60, 1)
+            world.group = world.load(world.hub)
 
         result = await world.join(replace(invite, expires_unix_s=2**32 - 1), BOB)
 
-        assert isinstance(result, PeerUnreachableError)
+        assert isinstance(result, PeerDeniedError)
+        assert str(result) == f"cannot join the group: the invite {cause}"
+        assert f"{invite.key.peer_id}: the invite {cause}" in caplog.text
         assert BOB.peer_id not in world.group.roster.members
+        assert invite.key.peer_id.encode() not in world.group.roster.to_wire()
+
+
+async def test_oldest_closed_invite_is_forgotten(
+    open_world, autojump_clock, monkeypatch
+):
+    monkeypatch.setattr(service, "MAX_INVITES", 1)
+    async with open_world() as world:
+        invites = []
+        for _ in range(2):
+            invites.append(await world.group.invite(60, 1))
+            await world.group.revoke(invites[-1].key.peer_id)
+
+        assert isinstance(await world.join(invites[0], BOB), PeerUnreachableError)
+        assert isinstance(await world.join(invites[1], BOB), PeerDeniedError)
+
+
+async def test_expired_invite_that_the_owner_does_not_know_is_no_network_fault(
+    open_world, autojump_clock
+):
+    async with open_world() as world:
+        result = await world.join(replace(INVITE, expires_unix_s=1), BOB)
+
+    assert str(result) == "cannot join the group: the invite has expired"
+
+
+async def test_key_of_a_closed_invite_cannot_become_a_member(
+    open_world, autojump_clock
+):
+    async with open_world() as world:
+        closed = await world.group.invite(60, 1)
+        await world.group.revoke(closed.key.peer_id)
+
+        result = await world.join(await world.group.invite(60, 1), closed.key)
+
+    assert "key cannot be a member" in str(result)
 
 
 async def test_removed_member_is_disconnected_everywhere_and_cannot_rejoin(
@@ -218,7 +265,7 @@ async def test_removed_member_is_disconnected_everywhere_and_cannot_rejoin(
 
         assert not bob.connected()
         assert not alice.trusted(BOB.peer_id)
-        assert isinstance(await world.join(invite, KEY), PeerUnreachableError)
+        assert isinstance(await world.join(invite, KEY), PeerDeniedError)
         assert BOB.peer_id not in world.load(alice).roster.members
 
 

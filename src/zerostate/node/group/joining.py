@@ -2,8 +2,7 @@
 
 import json
 import random
-from contextlib import suppress
-from functools import partial
+from collections.abc import Mapping
 from typing import Final
 
 import trio
@@ -19,7 +18,7 @@ from zerostate.evidence.envelope import seal, unseal
 from zerostate.evidence.identity import Identity
 from zerostate.ids import PeerId
 from zerostate.node.group.invite import Invite
-from zerostate.node.group.roster import MAX_ROSTER_BYTES, Roster, is_valid_name
+from zerostate.node.group.roster import MAX_ROSTER_BYTES, Closure, Roster, is_valid_name
 from zerostate.p2p import P2PConfig, P2PTracer, PeerNode, open_peer_node
 from zerostate.p2p.host import HostOpener
 from zerostate.p2p.messages.frames import read_frame, write_frame
@@ -34,6 +33,12 @@ ATTEMPTS: Final = 4
 
 RETRY_JITTER_S: Final = 1.0
 """Maximum delay before the first retry; it doubles for each further one."""
+
+CLOSURE_REASONS: Final[Mapping[Closure, str]] = {
+    "expired": "the invite has expired",
+    "used_up": "the invite is used up",
+    "revoked": "the invite was revoked",
+}
 
 _DOMAIN: Final = "zerostate-group-join"
 _PAYLOAD_TYPE: Final = b"/zerostate/group-join/1"
@@ -71,33 +76,26 @@ async def join_group(
     name: str,
     clock: Clock,
     opener: HostOpener | None = None,
-    *,
-    member_opener: HostOpener | None = None,
 ) -> tuple[str, Roster]:
     """Add `identity` to a group; return the owner's address that worked, and the roster.
 
-    Idempotent: if an earlier response was lost, the invite may be used up, but the owner
-    then serves the roster to `identity` as a member.
+    Idempotent: the owner sends the roster to a member even if the invite is used up.
 
     Raises:
-        PeerUnreachableError: The owner is unreachable, or no longer accepts the invite.
-        PeerDeniedError: The owner rejected the request.
+        PeerUnreachableError: The owner is unreachable, or does not know the invite.
+        PeerDeniedError: The invite is closed, or the owner rejected the request.
         WireError: The response is invalid.
     """
     config = P2PConfig(listen=(), group=invite.owner, dht=False, health_interval_s=0)
-    open_as = partial(open_peer_node, config, tracer=P2PTracer(), clock=clock)
     request = join_request(identity, invite.key.peer_id, name)
-    async with open_as(invite.key, opener=opener) as peers:
+    async with open_peer_node(
+        config, invite.key, tracer=P2PTracer(), clock=clock, opener=opener
+    ) as peers:
         try:
             return await _register(peers, invite, request, clock)
-        except (PeerUnreachableError, PeerDeniedError) as exc:
+        except (P2PError, WireError) as exc:
             failure = exc
-    async with open_as(identity, opener=member_opener) as peers:
-        for endpoint in invite.endpoints:
-            address = f"{endpoint}/p2p/{invite.owner}"
-            with suppress(P2PError, WireError):
-                response = await _exchange(peers, address, None)
-                return address, Roster.from_wire(response, invite.owner)
+    # Raised here, so that the node's nurseries do not wrap it in a group.
     raise failure
 
 
@@ -119,22 +117,23 @@ async def _register(
                 failures[endpoint] = str(exc)
             else:
                 return address, _parse_response(response, invite.owner)
-    problem = "the invite has expired" if has_expired else "cannot join the group"
-    raise PeerUnreachableError(f"{problem}: {'; '.join(failures.values())}").with_hint(
-        "if the owner closed the connection, the invite has expired, is used up or was"
-        " revoked: run 'zerostate node invite' again, which admits one peer unless it has"
-        " --uses. Otherwise check that the owner is running and that its port is open;"
-        " behind NAT it needs the announce setting"
+    if has_expired:
+        raise _denied(CLOSURE_REASONS["expired"])
+    raise PeerUnreachableError(
+        f"cannot join the group: {'; '.join(failures.values())}"
+    ).with_hint(
+        "check that the owner is running and that its port is open; behind NAT it needs"
+        " the announce setting. If it closed the connection, it may no longer know the"
+        " invite: run 'zerostate node invite' there again"
     )
 
 
-async def _exchange(peers: PeerNode, address: str, request: bytes | None) -> bytes:
+async def _exchange(peers: PeerNode, address: str, request: bytes) -> bytes:
     await peers.connect(address)
     stream = await peers.open_group_stream()
     try:
         with trio.move_on_after(EXCHANGE_TIMEOUT_S):
-            if request is not None:
-                await write_frame(stream, request, max_bytes=MAX_REQUEST_BYTES)
+            await write_frame(stream, request, max_bytes=MAX_REQUEST_BYTES)
             return await read_frame(stream, max_bytes=MAX_ROSTER_BYTES)
     finally:
         await stream.aclose()
@@ -143,8 +142,16 @@ async def _exchange(peers: PeerNode, address: str, request: bytes | None) -> byt
 
 def _parse_response(response: bytes, owner: PeerId) -> Roster:
     if response.startswith(_REJECTION):
-        reason = response[1:200].decode(errors="replace")
-        raise PeerDeniedError(f"the owner rejected the request: {reason}").with_hint(
-            "run 'zerostate node members' on the owner"
-        )
+        raise _denied(response[1:200].decode(errors="replace"))
     return Roster.from_wire(response, owner)
+
+
+def _denied(reason: str) -> PeerDeniedError:
+    if reason in CLOSURE_REASONS.values():
+        return PeerDeniedError(f"cannot join the group: {reason}").with_hint(
+            "run 'zerostate node invite' on the owner for a new one, which admits one"
+            " peer unless it has --uses"
+        )
+    return PeerDeniedError(f"the owner rejected the request: {reason}").with_hint(
+        "run 'zerostate node members' on the owner"
+    )

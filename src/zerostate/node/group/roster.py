@@ -17,7 +17,7 @@ MAX_MEMBERS: Final = 256
 """Maximum members, including the owner, which is connected to all of them."""
 
 MAX_INVITES: Final = 256
-"""Maximum unexpired invites."""
+"""Maximum open invites, and maximum closed ones that are remembered."""
 
 MAX_NAME_CHARS: Final = 128
 
@@ -26,6 +26,7 @@ MAX_ROSTER_BYTES: Final = 1 << 20
 
 _PeerId = Annotated[PeerId, AfterValidator(parse_peer_id)]
 
+Closure = Literal["expired", "used_up", "revoked"]
 
 BackendName = Annotated[str, Field(max_length=MAX_NAME_CHARS, pattern=r"^[ -~]+$")]
 
@@ -69,13 +70,18 @@ class Roster(GroupSettings):
     invites: dict[_PeerId, OpenInvite] = {}
     """Known only to the owner."""
 
+    closed_invites: dict[_PeerId, Closure] = {}
+    """Why the latest invites were closed, oldest first. Known only to the owner."""
+
     duplicated: Annotated[frozenset[_PeerId], Field(max_length=MAX_MEMBERS)] = (
         frozenset()
     )
     """The members whose identity several running peers use. It is sent, but not stored."""
 
     def to_wire(self) -> bytes:
-        omitted = {"invites"} if self.duplicated else {"invites", "duplicated"}
+        omitted = {"invites", "closed_invites"}
+        if not self.duplicated:
+            omitted.add("duplicated")
         return self.model_dump_json(exclude=omitted, exclude_none=True).encode()
 
     @classmethod
@@ -85,7 +91,9 @@ class Roster(GroupSettings):
             roster = cls.model_validate_json(data)
         except ValidationError as exc:
             raise WireError(f"{owner} sent an invalid roster") from exc
-        return roster.model_copy(update={"owner": owner, "invites": {}})
+        return roster.model_copy(
+            update={"owner": owner, "invites": {}, "closed_invites": {}}
+        )
 
     @classmethod
     def load(cls, path: Path, owner: PeerId) -> Self:

@@ -23,6 +23,7 @@ from zerostate.evidence.identity import Identity
 from zerostate.ids import PeerId
 from zerostate.node.group.invite import MAX_ENDPOINTS, Invite
 from zerostate.node.group.joining import (
+    CLOSURE_REASONS,
     EXCHANGE_TIMEOUT_S,
     MAX_REQUEST_BYTES,
     parse_join_request,
@@ -32,6 +33,7 @@ from zerostate.node.group.roster import (
     MAX_INVITES,
     MAX_MEMBERS,
     MAX_ROSTER_BYTES,
+    Closure,
     GroupSettings,
     OpenInvite,
     Roster,
@@ -86,7 +88,7 @@ class Group:
         if self.is_owner:
             members = {**self.roster.members, owner: name}
             self.roster = self._with(members=members, **dict(settings))
-            peers.access.is_invitee = lambda peer_id: peer_id in self.invites
+            peers.access.is_invitee = self._is_invite
             peers.serve_group(self._serve)
         peers.access.set_members(self.roster.members)
 
@@ -132,7 +134,7 @@ class Group:
                 )
             record = OpenInvite(expires_unix_s=expires_unix_s, uses_left=uses)
             await self._commit(
-                self._with(invites={**self.invites, key.peer_id: record})
+                self._with_invites({**self.invites, key.peer_id: record})
             )
         return Invite(key, self.roster.owner, endpoints[:MAX_ENDPOINTS], expires_unix_s)
 
@@ -153,11 +155,11 @@ class Group:
         async with self._lock:
             invites, members = dict(self.invites), dict(self.roster.members)
             if invites.pop(PeerId(target), None) is not None:
-                await self._commit(self._with(invites=invites))
+                await self._commit(self._with_invites(invites))
                 return None, 1
             peer_id = self._find_member(target)
             del members[peer_id]
-            await self._commit(self._with(members=members, invites={}))
+            await self._commit(self._with_invites({}, members=members))
             return peer_id, len(invites)
 
     async def follow(self) -> None:
@@ -221,6 +223,7 @@ class Group:
             )
             response = self.roster.to_wire()
         except WireError as exc:
+            _logger.info("rejected a join with invite %s: %s", stream.remote, exc)
             response = rejection(str(exc))
         except StoreUnavailableError as exc:
             _logger.warning("cannot store the group's roster: %s", exc)
@@ -231,13 +234,15 @@ class Group:
 
     async def _admit(self, invite_id: PeerId, peer_id: PeerId, name: str) -> None:
         async with self._lock:
+            # A repeated request succeeds even if the first one used up the invite.
+            if peer_id in self.roster.members:
+                return
             invites = dict(self.invites)
             invite = invites.pop(invite_id, None)
             if invite is None:
-                raise WireError("the invite has expired, is used up or was revoked")
-            if peer_id in self.roster.members:
-                return
-            if peer_id in self.roster.invites:
+                closure = self.roster.closed_invites.get(invite_id, "expired")
+                raise WireError(CLOSURE_REASONS[closure])
+            if self._is_invite(peer_id):
                 raise WireError("an invite's key cannot be a member")
             if len(self.roster.members) >= MAX_MEMBERS:
                 raise WireError(
@@ -247,10 +252,13 @@ class Group:
                 uses_left = invite.uses_left and invite.uses_left - 1
                 invites[invite_id] = invite.model_copy(update={"uses_left": uses_left})
             members = {**self.roster.members, peer_id: name}
-            await self._commit(self._with(members=members, invites=invites))
+            await self._commit(self._with_invites(invites, "used_up", members=members))
         _logger.info(
             "%s (%s) joined the group with invite %s", peer_id, name, invite_id
         )
+
+    def _is_invite(self, peer_id: PeerId) -> bool:
+        return peer_id in self.roster.invites or peer_id in self.roster.closed_invites
 
     def _find_member(self, target: str) -> PeerId:
         members = self.roster.members
@@ -275,6 +283,20 @@ class Group:
 
     def _with(self, **changes: object) -> Roster:
         return self.roster.model_copy(update=changes)
+
+    def _with_invites(
+        self,
+        invites: Mapping[PeerId, OpenInvite],
+        closure: Closure = "revoked",
+        **changes: object,
+    ) -> Roster:
+        """Return a roster with only `invites` open, and the cause for each dropped one."""
+        closed, unexpired = dict(self.roster.closed_invites), self.invites
+        for invite_id in self.roster.invites:
+            if invite_id not in invites:
+                closed[invite_id] = closure if invite_id in unexpired else "expired"
+        latest = dict(list(closed.items())[-MAX_INVITES:])
+        return self._with(invites=invites, closed_invites=latest, **changes)
 
     async def _commit(self, roster: Roster) -> None:
         await self._persist(roster)
