@@ -8,9 +8,9 @@ import hashlib
 import json
 import re
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar, final
 
@@ -46,6 +46,9 @@ GAS_LIMIT: Final = 30_000_000
 
 _GENESIS_META: Final = "genesis"
 
+_FUNDED_META: Final = "funded:"
+"""Prefix of the marker of an account that was funded after the genesis block."""
+
 MAX_ACCOUNTS: Final = 10_000
 
 MAX_GENESIS_BYTES: Final = 4 << 20
@@ -78,7 +81,7 @@ class Genesis:
     """Included in every signature to prevent replay on other chains."""
 
     balances: dict[EthAddress, int] = field(default_factory=dict)
-    """Initial balances, in wei."""
+    """Initial balances, in wei. An account added later is funded at the next start."""
 
     code: dict[EthAddress, bytes] = field(default_factory=dict)
     """Initial contracts, as runtime code; no constructor is called."""
@@ -142,7 +145,7 @@ class DevChain:
             chain_id=genesis.chain_id,
         )
         self.chain_id: Final = genesis.chain_id
-        self._chain = self._open(genesis)
+        self._open(genesis)
 
     @contextmanager
     def held(self) -> Iterator[MiningChain]:
@@ -231,19 +234,44 @@ class DevChain:
         with self._lock:
             self._db.close()
 
-    def _open(self, genesis: Genesis) -> MiningChain:
-        digest = _digest(genesis)
-        stored = self._db.meta(_GENESIS_META)
-        if stored is None:
+    def _open(self, genesis: Genesis) -> None:
+        if self._db.meta(_GENESIS_META) is None:
             with self._db.transaction():
                 self._write_genesis(genesis)
-                self._db.set_meta(_GENESIS_META, digest)
-        elif stored != digest:
+                self._db.set_meta(_GENESIS_META, _digest(genesis))
+        self._chain: MiningChain = self._reopen()
+        first = self._chain.get_canonical_block_header_by_number(BlockNumber(0))
+        state = self._chain.get_vm(first).state
+        original = {
+            address: wei
+            for address, wei in genesis.balances.items()
+            if state.account_exists(Address(address_bytes(address)))
+        }
+        if self._db.meta(_GENESIS_META) != _digest(replace(genesis, balances=original)):
             raise ConfigError(
                 "the chain database was created with a different genesis (chain id, "
-                "balances or code); use the original genesis or another database file"
+                "balances or code); use the original genesis, to which accounts may be "
+                "added, or another database file"
             )
-        return self._reopen()
+        added = {
+            address: wei
+            for address, wei in genesis.balances.items()
+            if address not in original and not self._db.meta(_FUNDED_META + address)
+        }
+        if added:
+            self._fund(added)
+
+    def _fund(self, amounts: Mapping[EthAddress, int]) -> None:
+        """Credit `amounts` in a block without transactions, once for each account."""
+        with self._db.transaction():
+            self._start_block(self.head())
+            state = self._chain.get_vm().state
+            for address, wei in amounts.items():
+                state.delta_balance(Address(address_bytes(address)), wei)
+                self._db.set_meta(_FUNDED_META + address, str(wei))
+            state.persist()
+            self._chain.header = self._chain.header.copy(state_root=state.state_root)
+            self._chain.mine_all(())
 
     def _write_genesis(self, genesis: Genesis) -> None:
         accounts: dict[Address, AccountDetails] = {
@@ -269,15 +297,20 @@ class DevChain:
     def _mine(
         self, head: BlockHeaderAPI, transactions: Sequence[SignedTransactionAPI]
     ) -> BlockAPI:
-        time_s = self._next_time_s(head)
-        self._chain.header = self._chain.create_header_from_parent(
-            head, timestamp=time_s, gas_limit=head.gas_limit
-        )
+        time_s = self._start_block(head)
         result, receipts, _ = self._chain.mine_all(transactions)
         record_windows(
             self._db, (log for receipt in receipts for log in receipt.logs), time_s
         )
         return result.imported_block
+
+    def _start_block(self, head: BlockHeaderAPI) -> int:
+        """Prepare the block that follows `head`; return its timestamp."""
+        time_s = self._next_time_s(head)
+        self._chain.header = self._chain.create_header_from_parent(
+            head, timestamp=time_s, gas_limit=head.gas_limit
+        )
+        return time_s
 
     def _next_time_s(self, parent: BlockHeaderAPI) -> int:
         now_s = self._clock.wall_ns() // NS_PER_S + self._ahead_s

@@ -1,5 +1,7 @@
 """The development chain, in process, with a fake clock."""
 
+from contextlib import closing
+
 import pytest
 
 from kit.processes.devchain import FEES, signed
@@ -319,6 +321,7 @@ def test_reopening_with_different_genesis_fails(tmp_path, chain, clock):
 
     for other in (
         Genesis(),
+        Genesis(balances={KEY.address: 1}),
         Genesis(chain_id=5, balances=GENESIS.balances),
         Genesis(balances=GENESIS.balances, code={RECEIVER: b"\x00"}),
     ):
@@ -326,6 +329,22 @@ def test_reopening_with_different_genesis_fails(tmp_path, chain, clock):
         with pytest.raises(ConfigError, match="different genesis"):
             DevChain(file, other, clock)
         file.close()
+
+
+@pytest.mark.parametrize("original", [{}, {RECEIVER: 0}])
+def test_account_added_to_genesis_is_funded_once(tmp_path, clock, original):
+    def start(balances):
+        file = SqliteKeyValueStore.open(tmp_path / "chain.db")
+        return closing(DevChain(file, Genesis(balances=balances), clock))
+
+    balances = {**GENESIS.balances, **original}
+    with start(balances) as chain:
+        send(chain, 0, OTHER.address, 5)
+
+    for nonce in (1, 2):
+        with start({**balances, OTHER.address: 1000}) as chain:
+            assert send(chain, nonce, RECEIVER, 1)["status"] == "0x1"
+            assert rpc(chain, "eth_getBalance", OTHER.address, "latest") == hex(1005)
 
 
 def test_database_is_locked_exclusively(tmp_path, chain):
