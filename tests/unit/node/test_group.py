@@ -19,8 +19,10 @@ from zerostate.errors import (
     WireError,
 )
 from zerostate.evidence.identity import Identity
+from zerostate.node.control.group import GroupCommands
 from zerostate.node.duplicates import DuplicateIdentities
 from zerostate.node.group import service
+from zerostate.node.group.chain import GroupChain
 from zerostate.node.group.invite import Invite
 from zerostate.node.group.joining import join_group, join_request, parse_join_request
 from zerostate.node.group.roster import GroupSettings, Roster
@@ -292,6 +294,29 @@ async def test_roster_survives_restart_without_invite_secret(
 
         assert world.load(world.hub).roster == world.group.roster
         assert invite.key.seed.hex() not in (tmp_path / OWNER.peer_id).read_text()
+
+
+@pytest.mark.parametrize(
+    ("announced", "url", "is_needed"),
+    [
+        ("/ip4/127.0.0.1/tcp/1", "http://127.0.0.1:8545", False),
+        ("/dns4/localhost/tcp/1", "http://127.0.0.1:8545", False),
+        ("/dns4/hub.test/tcp/1", "http://127.0.0.1:8545", True),
+        ("/ip4/127.0.0.1/tcp/1", None, True),
+    ],
+)
+async def test_invite_asks_for_a_chain_url_only_if_members_need_one(
+    open_world, monkeypatch, announced, url, is_needed
+):
+    chain = GroupChain(chain_id=1, contract="0x" + "1" * 40, confirmations=1, url=url)
+    async with open_world() as world:
+        addresses = [f"{e}/p2p/{OWNER.peer_id}" for e in (announced, *INVITE.endpoints)]
+        monkeypatch.setattr(type(world.hub), "addresses", addresses)
+        world.group.roster = world.group.roster.model_copy(update={"chain": chain})
+
+        result = await GroupCommands(world.hub, world.group).invite({"ttl_s": 60}, None)
+
+    assert bool(result["chain_url_problem"]) == is_needed
 
 
 def test_corrupt_roster_is_reported(tmp_path):

@@ -9,6 +9,7 @@ from zerostate.node.group.roster import MAX_MEMBERS
 from zerostate.node.group.service import Group
 from zerostate.node.progress import Progress
 from zerostate.p2p import PeerNode
+from zerostate.p2p.address import parse_peer_address
 
 MAX_INVITE_TTL_S: Final = 365 * 86_400.0
 
@@ -29,7 +30,7 @@ class GroupCommands:
     async def invite(self, params: Params, _progress: Progress) -> Mapping[str, object]:
         """Create an invite that is valid for ``ttl_s``, and for ``uses`` peers or one.
 
-        ``chain_url_problem`` is why members on other hosts need their own chain URL.
+        ``chain_url_problem`` is why the invited members need their own chain URL.
         """
         ttl_s = number(params, "ttl_s", maximum=MAX_INVITE_TTL_S)
         is_default = params.get("uses") is None
@@ -37,13 +38,15 @@ class GroupCommands:
         invite = await self._group.invite(ttl_s, uses)
         roster = self._group.roster
         chain = roster.chain if roster.payment else None
+        # An announced address is the first, and shows where members are expected.
+        host = parse_peer_address(f"{invite.endpoints[0]}/p2p/{invite.owner}").ip
         return {
             "invite": invite.encode(),
             "id": invite.key.peer_id,
             "addresses": list(invite.endpoints),
             "expires_unix_s": invite.expires_unix_s,
             "uses_left": uses,
-            "chain_url_problem": chain and chain.url_problem,
+            "chain_url_problem": chain and chain.invite_problem(host),
         }
 
     async def members(

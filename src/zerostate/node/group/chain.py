@@ -61,6 +61,10 @@ class GroupChain(BaseModel):
             return f"the owner's chain URL, {self.url}, works only on its own host"
         return None
 
+    def invite_problem(self, owner_host: str) -> str | None:
+        """Return `url_problem`, unless an invite to `owner_host` is for this host only."""
+        return None if self.url and is_loopback(owner_host) else self.url_problem
+
     def settings(self, url: str | None, owner_host: str) -> dict[str, object]:
         """Return a member's ``chain`` setting, with `url` or else the owner's.
 
