@@ -145,7 +145,9 @@ class DevChain:
             chain_id=genesis.chain_id,
         )
         self.chain_id: Final = genesis.chain_id
-        self._open(genesis)
+        self._chain = self._open(genesis)
+        if added := self._added_accounts(genesis):
+            self._fund(added)
 
     @contextmanager
     def held(self) -> Iterator[MiningChain]:
@@ -234,12 +236,15 @@ class DevChain:
         with self._lock:
             self._db.close()
 
-    def _open(self, genesis: Genesis) -> None:
+    def _open(self, genesis: Genesis) -> MiningChain:
         if self._db.meta(_GENESIS_META) is None:
             with self._db.transaction():
                 self._write_genesis(genesis)
                 self._db.set_meta(_GENESIS_META, _digest(genesis))
-        self._chain: MiningChain = self._reopen()
+        return self._reopen()
+
+    def _added_accounts(self, genesis: Genesis) -> dict[EthAddress, int]:
+        """Return the unfunded balances; raise `ConfigError` if anything else has changed."""
         first = self._chain.get_canonical_block_header_by_number(BlockNumber(0))
         state = self._chain.get_vm(first).state
         original = {
@@ -253,13 +258,11 @@ class DevChain:
                 "balances or code); use the original genesis, to which accounts may be "
                 "added, or another database file"
             )
-        added = {
+        return {
             address: wei
             for address, wei in genesis.balances.items()
             if address not in original and not self._db.meta(_FUNDED_META + address)
         }
-        if added:
-            self._fund(added)
 
     def _fund(self, amounts: Mapping[EthAddress, int]) -> None:
         """Credit `amounts` in a block without transactions, once for each account."""
