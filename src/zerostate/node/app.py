@@ -365,7 +365,11 @@ async def open_layers(
             background,
             upkeep.run,
             "checking executors",
-            partial(checks.run, requester.queue.wait_reasons),
+            partial(
+                checks.run,
+                requester.queue.wait_reasons,
+                requester.queue.waits_for_funds,
+            ),
         )
         requester.offers_payment = lambda: (
             config.payment and (group is None or group.roster.payment)

@@ -56,6 +56,8 @@ def parts_of(world, **overrides):
 class Funds:
     """Payments that can reach every executor, except those with an error in `errors`."""
 
+    address = "0xa11ce"
+
     def __init__(self):
         self.errors = {}
 

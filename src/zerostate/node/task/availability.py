@@ -18,6 +18,7 @@ import trio
 
 from zerostate.clock import Clock
 from zerostate.errors import (
+    InsufficientBalanceError,
     MessageRefusedError,
     NoExecutorError,
     NotReproducedError,
@@ -163,7 +164,11 @@ class ExecutorChecks:
             executor.left_s = trio.current_time()
             self._tracer.record_leave(peer_id)
 
-    async def run(self, wait_reasons: Callable[[], Sequence[str]]) -> None:
+    async def run(
+        self,
+        wait_reasons: Callable[[], Sequence[str]],
+        waits_for_funds: Callable[[], bool],
+    ) -> None:
         """Check until cancelled. `wait_reasons` returns why tasks wait, if any do."""
         async with trio.open_nursery() as nursery:
             while True:
@@ -172,7 +177,7 @@ class ExecutorChecks:
                 self._links.observe()
                 self._forget_executors()
                 reasons = "; ".join(wait_reasons())
-                self._check_queue(reasons)
+                self._check_queue(reasons, lacks_funds=waits_for_funds())
                 is_active = bool(reasons) or any(
                     each.tasks or trio.current_time() - each.used_s < CHECK_INTERVAL_S
                     for each in self._executors.values()
@@ -193,19 +198,21 @@ class ExecutorChecks:
             if has_left or unused_s > WATCH_S:
                 del self._executors[peer_id]
 
-    def _check_queue(self, reasons: str) -> None:
+    def _check_queue(self, reasons: str, *, lacks_funds: bool) -> None:
         now_s = trio.current_time()
         if not reasons or any(each.tasks for each in self._executors.values()):
             self._progress_s = now_s
         waited_s = now_s - self._progress_s
         is_stalled = waited_s >= BUSY_STALL_S or (
-            waited_s >= STALL_S and not self._may_have_usable_executor()
+            waited_s >= STALL_S
+            and (lacks_funds or not self._may_have_usable_executor())
         )
         if self._queue.is_due(is_suspect=is_stalled):
             span = self._tracer.trace_queue_check(self._peers.peer_id)
             with self._queue.checking(), span:
                 if is_stalled:
-                    raise NoExecutorError(f"tasks waited while none ran ({reasons})")
+                    error = InsufficientBalanceError if lacks_funds else NoExecutorError
+                    raise error(f"tasks waited while none ran ({reasons})")
 
     def _may_have_usable_executor(self) -> bool:
         failed = {key for key, each in self._executors.items() if each.has_failed}

@@ -1,5 +1,6 @@
 """Executor selection, which moves on to other executors when one declines."""
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
@@ -30,7 +31,7 @@ from zerostate.node.task.check_records import Ballot
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.executor_pool import ExecutorPool
 from zerostate.node.task.proof import WITNESSES
-from zerostate.node.task.queue import QueueEntry, TaskQueue, code_of
+from zerostate.node.task.queue import OUT_OF_FUNDS, QueueEntry, TaskQueue, code_of
 from zerostate.node.task.report import TaskReport, is_disk_refusal
 from zerostate.node.task.rotation import Rotation
 from zerostate.node.tracing import TaskSpanRecorder, untraced
@@ -57,6 +58,9 @@ Peer ids are free to create, so the supply of candidates is unbounded.
 
 _REFUSALS: Final = (ManifestError, NoExecutorError, PaymentError, RemoteError)
 """Errors specific to the executors that were tried; other executors may still accept."""
+
+MAX_STARTED_JOBS: Final = 1_000
+"""Number of jobs that are remembered to have had an executor; as many tasks can be in progress."""
 
 MAX_TRACED_WAITS: Final = 2
 """Number of failed attempts after which a queued task polls without recording spans.
@@ -113,7 +117,8 @@ class _Search:
         self.seen |= {
             member.peer_id for member in guild.members if self._includes(member)
         }
-        self.guilds += 1
+        # Skipping a member that this node cannot pay costs no guild and no request.
+        self.guilds += not (self.leased and isinstance(refusal, PaymentError))
 
     def restart_if(
         self, is_transient: Callable[[ZeroStateError], bool]
@@ -168,6 +173,7 @@ class ExecutorSelector:
         self._auction: Final = Auction(parts, has_room=self._on_free_worker)
         self._parts: Final = parts
         self._pools: Final[dict[tuple[str, ...], ExecutorPool]] = {}
+        self._started_jobs: Final = deque[str](maxlen=MAX_STARTED_JOBS)
 
     async def find(self, task: Task, *, is_first: bool = False) -> AcceptedTask:
         """Return an executor that has accepted the task, queueing until one is free.
@@ -192,7 +198,10 @@ class ExecutorSelector:
             grace_s=task.grace_s,
             trace_wait=partial(self._tracer.trace_queue, task.report.task_id),
         ) as entry:
-            return await self._find_from(entry, task)
+            accepted = await self._find_from(entry, task)
+        if (job := task.submission.job) and job.job_id not in self._started_jobs:
+            self._started_jobs.append(job.job_id)
+        return accepted
 
     async def find_backup(self, task: Task, among: set[PeerId]) -> AcceptedTask | None:
         """Offer a running task to an idle executor, if any; see `find` for the errors."""
@@ -308,18 +317,26 @@ class ExecutorSelector:
             text = f"{refusal}; searching for other executors"
             await task.progress("task.declined", text)
             return
-        # Only a job or an explicit queue timeout shows that the user expects to wait.
-        waits = entry.waits_for_absent() and (
-            entry.is_pooled or task.submission.waits_for_absent
-        )
-        delay = search.restart_if(self._is_payment_delayed) if waits else None
+        delay = search.restart_if(partial(self._waits_to_pay, task))
         if delay is None:
             raise refusal
         search.waits += 1
-        await entry.back_off(delay)
+        reason = ""
+        if isinstance(delay, OUT_OF_FUNDS):
+            # The error's message has the balance, which must not become a span attribute.
+            reason = f"out of funds; fund the account {self._payments.address}"
+        await entry.back_off(delay, reason)
 
-    def _is_payment_delayed(self, refusal: ZeroStateError) -> bool:
-        """Return whether a rejection lasts only until this node can pay again."""
+    def _waits_to_pay(self, task: Task, refusal: ZeroStateError) -> bool:
+        """Return whether a rejection lasts only until this node can pay, and `task` waits."""
+        if isinstance(refusal, OUT_OF_FUNDS):
+            # A job that cannot afford its first task is misconfigured, and stops at once.
+            job = task.submission.job
+            return job is not None and job.job_id in self._started_jobs
+        # Only a job or an explicit queue timeout shows that the user expects to wait.
+        may_wait = self._pool(task) is not None or task.submission.waits_for_absent
+        if not (may_wait and self._waits_for_absent(task)):
+            return False
         if code_of(refusal) == UnpaidTasksError.code:
             return len(self._parts.debts) > 0
         return isinstance(refusal, ChainUnreachableError)
@@ -414,7 +431,10 @@ class ExecutorSelector:
                 # The lost executor's assignment is in the same guild, and must remain.
                 pool.release(task_id, search.leased, has_failed=False)
             else:
-                is_declined = isinstance(exc, ZeroStateError)
+                # An executor that this node cannot pay has not declined. In backoff, it
+                # would seem busy to the other tasks.
+                is_own = isinstance(exc, PaymentError)
+                is_declined = isinstance(exc, ZeroStateError) and not is_own
                 self._leave(
                     guild.guild_id, task, search.leased, is_declined=is_declined
                 )

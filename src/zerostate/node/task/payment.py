@@ -23,6 +23,7 @@ from zerostate.errors import (
     StoreCorruptError,
     ZeroStateError,
 )
+from zerostate.evidence.ethereum import EthAddress
 from zerostate.execution.manifest import Manifest
 from zerostate.execution.signed_manifest import open_manifest
 from zerostate.ids import ChannelId, PeerId, TaskId
@@ -87,6 +88,11 @@ class TaskPayments:
         self._channels: Final = channels
         self._tracer: Final = tracer
         self._deposit: Final = deposit
+
+    @property
+    def address(self) -> EthAddress:
+        """The account from which new channels are funded."""
+        return self._channels.address
 
     async def require_means(self, executor: PeerId, manifest: Manifest) -> None:
         """Check that sufficient funds are available to pay `executor` before it starts.

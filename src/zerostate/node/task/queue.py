@@ -16,6 +16,8 @@ from zerostate.errors import (
     GuildEndedError,
     GuildNotFormedError,
     GuildNotFoundError,
+    InsufficientBalanceError,
+    InsufficientGasError,
     NoExecutorError,
     NotAMemberError,
     OverloadedError,
@@ -44,6 +46,9 @@ MAX_BACKOFF_S: Final = 10.0
 MAX_HELD_BYTES: Final = 1 << 30
 """Maximum total size of the modules and inputs that could not be queued on disk."""
 
+OUT_OF_FUNDS: Final = (InsufficientBalanceError, InsufficientGasError)
+"""Errors of this node's own account. An executor's claim of one is a `RemoteError`."""
+
 _STALE_GUILD: Final = (GuildEndedError, GuildNotFoundError, NotAMemberError)
 
 RecordReason = Callable[[str], None]
@@ -62,6 +67,8 @@ class _Line:
         """Search concurrency; reset to 1 on a busy response and incremented on success."""
         self.reason = ""
         """Why the last search found no executor; empty after a successful one."""
+        self.code = ""
+        """The error code of `reason`."""
 
     def active(self) -> Iterator["QueueEntry"]:
         """Yield the entries that are allowed to search for an executor.
@@ -153,16 +160,20 @@ class QueueEntry:
             raise error
         await self.back_off(error)
 
-    async def back_off(self, error: ZeroStateError) -> None:
-        """Like `decline`, for an error that the caller knows to be transient."""
+    async def back_off(self, error: ZeroStateError, reason: str = "") -> None:
+        """Like `decline`, for an error that the caller knows to be transient.
+
+        `reason` is reported instead of the error's message.
+        """
         self._last_error = error
         self.line.width = 1
-        await self.report_queued(code_of(error), str(error))
+        await self.report_queued(code_of(error), reason or str(error))
         # Rate-limit retries, however often executors report a free worker.
         await trio.sleep(MIN_RETRY_DELAY_S)
         await self._wait_woken(trio.current_time() + self._backoff.next_s())
 
     async def report_queued(self, code: str, reason: str) -> None:
+        self.line.code = code
         self.line.explain(reason)
         await self._report_first_wait(code, reason)
 
@@ -259,7 +270,7 @@ class TaskQueue:
             with waiting:
                 yield entry
             line.width = min(line.width + 1, MAX_SEARCHING)
-            line.reason = ""
+            line.reason = line.code = ""
         finally:
             del self._entries[task_id], line.entries[entry]
             if not line.entries:
@@ -283,6 +294,10 @@ class TaskQueue:
     def wait_reasons(self) -> list[str]:
         """Return the distinct reasons why lines have no executor."""
         return sorted({line.reason for line in self._lines.values() if line.reason})
+
+    def waits_for_funds(self) -> bool:
+        codes = {error.code for error in OUT_OF_FUNDS}
+        return any(line.code in codes for line in self._lines.values())
 
     def call_for(self, task_id: TaskId) -> None:
         """Wake the first entry in the line that contains `task_id`, if any."""

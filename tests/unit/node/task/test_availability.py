@@ -31,6 +31,7 @@ class _Network:
         self.history, self.is_full = ExecutorHistory(), False
         tracer = NodeTracer(requester.recorder.provider)
         self.clock, self.wait_reasons = FakeClock(), []
+        self.lacks_funds = False
         tracer.name_of = {idle.peer_id: "laptop"}.get
         self.checks = ExecutorChecks(requester.node, self.history, tracer, self.clock)
         self.working = AsyncExitStack()
@@ -72,7 +73,11 @@ async def _network(*, is_current=True, is_busy=True):
     ):
         network = _Network(*peers)
         network.requester.node.handle("task_bid", network.on_bid)
-        nursery.start_soon(network.checks.run, lambda: network.wait_reasons)
+        nursery.start_soon(
+            network.checks.run,
+            lambda: network.wait_reasons,
+            lambda: network.lacks_funds,
+        )
         async with network.working:
             if is_current:
                 respond_to_checks(network.idle.node, network.require_space)
@@ -341,6 +346,14 @@ async def test_queue_check_fails_while_tasks_wait_and_none_runs(
         assert await network.failures(5.5) == {("requester", "no_executor")}
         with network.checks.using(network.busy.peer_id):
             assert await network.failures(patience_s + 10) == set()
+
+
+async def test_queue_check_fails_while_tasks_wait_for_funds(autojump_clock):
+    async with _network(is_busy=False) as network:
+        network.wait_reasons, network.lacks_funds = ["out of funds"], True
+
+        assert await network.failures(8) == set()
+        assert await network.failures(5.5) == {("requester", "insufficient_balance")}
 
 
 async def test_check_records_the_name_in_the_roster(autojump_clock):

@@ -12,12 +12,15 @@ from zerostate.errors import (
     ChainUnreachableError,
     ExecutorBusyError,
     GuildNotFormedError,
+    InsufficientBalanceError,
+    InsufficientGasError,
     NoExecutorError,
 )
 from zerostate.ids import new_task_id
 from zerostate.node import messages_pb2 as pb
 from zerostate.node.storage.history import ExecutorHistory
 from zerostate.node.submission import JobPart, TaskSubmission
+from zerostate.node.task import executor_selection
 from zerostate.node.task.assignment import Assignments
 from zerostate.node.task.executor_pool import IDLE_S
 from zerostate.node.task.executor_selection import ExecutorSelector, Task
@@ -292,6 +295,55 @@ async def test_task_of_job_waits_until_the_node_can_pay_again(autojump_clock, ca
         nursery.start_soon(recover)
         accepted, _ = await pool.find(queue_s=600)
     assert accepted.assignment.executor == id_of("only")
+
+
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [
+        (InsufficientGasError, "out of funds; fund the account 0xa11ce"),
+        (InsufficientBalanceError, "out of funds; fund the account 0xa11ce"),
+        (ChainUnreachableError, "no"),
+    ],
+)
+async def test_started_job_says_why_the_node_cannot_pay(autojump_clock, error, reason):
+    async def run():
+        accepted, task = await pool.find(queue_s=600)
+        with pool.selector.at_work(accepted, task):
+            pool.history.record(accepted.assignment.executor, "completed")
+
+    async with open_pool(b=WASM, c=WASM) as pool, trio.open_nursery() as nursery:
+        queue = pool.selector.queue
+        await run()
+        pool.funds.errors = {id_of(name): error("no") for name in "bc"}
+        for _ in range(8):
+            nursery.start_soon(run)
+        await trio.sleep(10)
+        for _ in range(240):
+            await trio.sleep(0.25)
+            assert queue.wait_reasons() == [reason]
+            assert queue.waits_for_funds() is (error is not ChainUnreachableError)
+        pool.funds.errors.clear()
+    assert not queue.waits_for_funds()
+
+
+async def test_job_that_cannot_afford_its_first_task_does_not_wait(autojump_clock):
+    async with open_pool(b=WASM, c=WASM) as pool:
+        with pool.selector.at_work(*await pool.find(job=JobPart("earlier"))):
+            pass
+        pool.funds.errors = {id_of(name): InsufficientGasError("no") for name in "bc"}
+        with trio.fail_after(30), pytest.raises(InsufficientGasError):
+            await pool.find(queue_s=600, waits_for_absent=True)
+
+
+async def test_executors_that_cannot_be_paid_are_not_refusals(
+    autojump_clock, monkeypatch
+):
+    monkeypatch.setattr(executor_selection, "MAX_REFUSALS", 1)
+    async with open_pool(unpaid=WASM, paid=WASM) as pool:
+        pool.funds.errors[id_of("unpaid")] = InsufficientGasError("no")
+        pool.world.guilds["paid"].join_last_if(lambda: True)
+        accepted, _ = await pool.find()
+    assert accepted.assignment.executor == id_of("paid")
 
 
 async def test_wait_for_the_chain_ends_with_the_queue_timeout(autojump_clock):

@@ -19,9 +19,9 @@ from zerostate.stack.otlp import SpanKind
 _LOSS = "packet_loss", "it resent packets"
 
 
-def _stall(network, times_s):
+def _stall(network, times_s, code="no_executor"):
     for at in range(times_s.start, times_s.stop + 60, 2):
-        failure = ("no_executor", "tasks waited") if at in times_s else None
+        failure = (code, "tasks waited") if at in times_s else None
         network.span("task.queue.check", at, 0.001, to="alice", failure=failure)
 
 
@@ -35,13 +35,15 @@ def test_failed_checks_need_no_baseline():
     assert incident["summary"] == "bob has been disconnected for 14 s: it crashed."
 
 
-def test_waiting_tasks_are_an_incident_without_a_faulty_executor():
+@pytest.mark.parametrize(
+    ("code", "state"),
+    [("no_executor", "without an executor"), ("insufficient_balance", "out of funds")],
+)
+def test_waiting_tasks_are_an_incident_without_a_faulty_executor(code, state):
     network = _steady(lambda _: None)
-    _stall(network, range(220, 260))
+    _stall(network, range(220, 260), code)
 
-    assert _summaries(network) == [
-        "alice was without an executor for 38 s: tasks waited."
-    ]
+    assert _summaries(network) == [f"alice was {state} for 38 s: tasks waited."]
 
 
 def test_waiting_tasks_belong_to_the_outage_that_explains_them():
