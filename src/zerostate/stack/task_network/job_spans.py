@@ -365,7 +365,13 @@ def _mark_retries(tasks: Iterable[JobTask]) -> None:
                 task.is_superseded = True
 
 
-def _retry_order(task: JobTask) -> int:
-    return ("unfinished", "failed", "cancelled", "running", "completed").index(
-        task.run.state
+def _retry_order(task: JobTask) -> tuple[int, bool]:
+    """Return a sort key that puts the task first that is likeliest to have been retried."""
+    run, states = (
+        task.run,
+        ("unfinished", "failed", "cancelled", "running", "completed"),
     )
+    has_used_own_fuel = run.text(
+        attr.ERROR_TYPE
+    ) == OutOfFuelError.code and not is_over_budget(run.attributes)
+    return states.index(run.state), task.has_final_outcome or has_used_own_fuel

@@ -34,7 +34,7 @@ from zerostate.stack.task_network.network.connections import (
     disconnected_peers,
     emitter_id,
 )
-from zerostate.stack.task_network.schemas import Job, JobList
+from zerostate.stack.task_network.schemas import Job, JobList, ListedTask
 from zerostate.stack.traceql.parser import condition_of, parse
 from zerostate.stack.traceql.syntax import Filter, SpansetExpression
 
@@ -60,6 +60,12 @@ _MAY_BE_UNPAID: Final = condition_of(
     f" || span.{attr.CANCELLED} = true || span.{attr.JOB_ID} = nil)"
 )
 """The tasks whose own span does not show them as paid; see `JobTask.unpaid`."""
+
+_DECIDES_RETRIES: Final = (
+    f'name = "{spans.JOB_RUN.name}" || (name = "{spans.TASK_RUN.name}"'
+    f" && (status = error || span.{attr.TASK_ATTEMPT} > 1))"
+)
+"""A job's count of failed inputs, its failed attempts, and those that may replace them."""
 
 _NAMES: Final = (
     spans.JOB_RUN.name,
@@ -148,6 +154,30 @@ class JobsApi:
             job = await asyncio.to_thread(job_details, rows, *context)
         return None if job is None else job | {"partial": is_partial}
 
+    async def retried(self, trace_id: bytes) -> set[str]:
+        """Return the ids of the tasks that the pages of a trace's jobs show as retried."""
+        now_ns = self._running.clock.wall_ns()
+        rows, _ = await _find(
+            self._reader,
+            _in_trace(trace_id, _DECIDES_RETRIES),
+            self._running.of_trace(trace_id),
+            (spans.JOB_RUN.name, spans.TASK_RUN.name),
+            now_ns,
+        )
+        runs = [row for row in rows if row.name == spans.JOB_RUN.name]
+        if not runs:
+            return set()
+        task_ids = [row.text(attr.TASK_ID) for row in rows]
+        names = spans.TASK_RUN.name, spans.TASK_RESULT.name
+        parts, _ = await self._of_tasks([trace_id], task_ids, names)
+        rows = list({row.span_id: row for row in rows + parts}.values())
+        retried = set[str]()
+        for job_id in {run.text(attr.JOB_ID) for run in runs}:
+            job = await asyncio.to_thread(job_details, rows, job_id, now_ns, {})
+            tasks = job["tasks"] if job else []
+            retried.update(t["taskId"] for t in tasks if t["state"] == "retried")
+        return retried
+
     async def _program_spans(self, trace_id: bytes) -> tuple[list[JobSpan], bool]:
         """Return the programs' phases and, if there are any, the spans that lead to a task."""
         phases = f"span.{attr.PROGRAM_REPORTED} = true"
@@ -184,6 +214,22 @@ class JobsApi:
                 for row in (await self._reader.find_spans(query)).spans:
                     services[peer_id] = row.origin.service_name
         return services
+
+
+@final
+class RetriedAttempts:
+    """The failed tasks that their jobs retry, read once per trace for one request."""
+
+    def __init__(self, jobs: JobsApi) -> None:
+        self._jobs: Final = jobs
+        self._by_trace: Final[dict[str, set[str]]] = {}
+
+    async def includes(self, task: ListedTask) -> bool:
+        if task["state"] != "failed" or not task["jobId"]:
+            return False
+        if (trace_id := task["traceId"]) not in self._by_trace:
+            self._by_trace[trace_id] = await self._jobs.retried(bytes.fromhex(trace_id))
+        return task["taskId"] in self._by_trace[trace_id]
 
 
 async def job_runs(

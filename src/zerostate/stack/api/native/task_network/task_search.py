@@ -20,6 +20,7 @@ from zerostate.stack.api.native.task_network.conditions import (
     of_tasks,
     with_ids,
 )
+from zerostate.stack.api.native.task_network.jobs import RetriedAttempts
 from zerostate.stack.api.params import bounded, get_param
 from zerostate.stack.store import StoredSpan, Trace, TraceQuery
 from zerostate.stack.store.capabilities.analysis import SpanRange
@@ -143,7 +144,11 @@ class Matches:
 
 
 async def find_finished(
-    reader: FullReader, wanted: TaskFilter, query: TraceQuery, now_ns: int
+    reader: FullReader,
+    wanted: TaskFilter,
+    query: TraceQuery,
+    now_ns: int,
+    retried: RetriedAttempts,
 ) -> Matches:
     """Return the matching tasks among the ``task.run`` spans of `query`, up to its limit.
 
@@ -172,7 +177,8 @@ async def find_finished(
             examined += 1
             matches.after = run.span.start_ns, run.span.span_id
             key = run.span.trace_id.hex(), _task_id(run)
-            if (task := summaries.get(key)) and wanted.matches(task):
+            task = summaries.get(key)
+            if task and wanted.matches(task) and not await retried.includes(task):
                 is_nested = bool(run.span.parent_span_id)
                 matches.tasks[key] = task | {"sharesTrace": is_nested}
         if len(page.spans) <= size:

@@ -15,7 +15,12 @@ from zerostate.errors import TraceNotFoundError
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.stack.api.jaeger.otlp_json import traces_to_otlp
-from zerostate.stack.api.native.task_network.jobs import job_runs, spanset
+from zerostate.stack.api.native.task_network.jobs import (
+    JobsApi,
+    RetriedAttempts,
+    job_runs,
+    spanset,
+)
 from zerostate.stack.api.native.task_network.network_schemas import TaskList
 from zerostate.stack.api.native.task_network.task_search import (
     Matches,
@@ -131,7 +136,7 @@ class TasksApi:
             # Most stacks have none, and the import below would delay their first overview.
             return json_response(TaskList(tasks=[], omittedTasks=0, **fields))
 
-        def build() -> Response:
+        def summarise_all() -> list[tuple[list[ListedTask], int]]:
             from zerostate.stack.task_network.tasks.serialise import (  # noqa: PLC0415  # lazy: see its package
                 task_summaries,
             )
@@ -139,13 +144,19 @@ class TasksApi:
             # The tasks of a job share a trace, and such traces share the limit.
             shared = sum(map(_has_several_tasks, tasks))
             per_trace = max(1, limit // max(1, shared))
-            listed = [task_summaries(task, now_ns, per_trace) for task in tasks]
-            rows = [row for summaries, _ in listed for row in summaries]
-            rows.sort(key=lambda row: -int(row["startTimeUnixNano"]))
-            omitted = sum(count for _, count in listed)
-            return json_response(TaskList(tasks=rows, omittedTasks=omitted, **fields))
+            return [task_summaries(task, now_ns, per_trace) for task in tasks]
 
-        return await build_in_thread(build)
+        listed, retried = await build_in_thread(summarise_all), self._retried()
+        rows = [row for summaries, _ in listed for row in summaries]
+        rows = [row for row in rows if not await retried.includes(row)]
+        rows.sort(key=lambda row: -int(row["startTimeUnixNano"]))
+        omitted = sum(count for _, count in listed)
+        body = TaskList(tasks=rows, omittedTasks=omitted, **fields)
+        return await build_in_thread(lambda: json_response(body))
+
+    def _retried(self) -> RetriedAttempts:
+        running = self._running or RunningSpans(self._clock)
+        return RetriedAttempts(JobsApi(self._reader, self._clock, running))
 
     async def _job_traces(self, start_ns: int, end_ns: int) -> set[bytes]:
         running = self._running or RunningSpans(self._clock)
@@ -158,7 +169,9 @@ class TasksApi:
         reader, now_ns = adapt_reader(self._reader), self._clock.wall_ns()
         matches = Matches()
         if wanted.admits_finished:
-            matches = await find_finished(reader, wanted, query, now_ns)
+            matches = await find_finished(
+                reader, wanted, query, now_ns, self._retried()
+            )
         tasks = list(matches.tasks.values())
         if wanted.admits_unfinished:
             # The time that this page covers.
