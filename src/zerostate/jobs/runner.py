@@ -187,7 +187,14 @@ class Part:
 
     @property
     def task_id(self) -> str:
-        digest = hashlib.sha256(f"{self.number} {self.key}".encode(errors="replace"))
+        return self._id_of(self.number)
+
+    @property
+    def previous_task_id(self) -> str | None:
+        return self._id_of(self.number - 1) if self.number > 1 else None
+
+    def _id_of(self, attempt: int) -> str:
+        digest = hashlib.sha256(f"{attempt} {self.key}".encode(errors="replace"))
         return f"task-{digest.hexdigest()[:32]}"
 
 
@@ -445,6 +452,7 @@ class JobRunner:
         task_id = part.task_id
         params = {**part.params, "task_id": task_id, "attempt": part.number}
         params["failed_on"] = part.failed_on
+        params["replaces"] = part.previous_task_id
         if part.fuel < part.manifest.limits.fuel:
             limits = {**part.manifest.limits.model_dump(), "fuel": part.fuel}
             fields = object_field(part.params, "manifest") or {}

@@ -127,8 +127,9 @@ class JobCommands:
     async def submit(self, params: Params, progress: Progress) -> Mapping[str, object]:
         """Start a job's task under the client's ``task_id`` unless it exists, and wait for it.
 
-        The parameters are ``job_id``, ``label``, ``attempt``, ``is_budget_limited`` and
-        those of `submission_of`. The stages are ``task.submitted``, whose ``is_new`` is false
+        The parameters are ``job_id``, ``label``, ``attempt``, ``is_budget_limited``,
+        ``replaces`` (the id of the preceding attempt) and those of `submission_of`.
+        The stages are ``task.submitted``, whose ``is_new`` is false
         for an existing task, ``task.accepted``, and ``task.now`` with the phase of a long
         task. ``task.submitted`` is repeated with ``waiting`` when the reason for waiting changes.
         A task that loses its executor reports ``task.queued`` with ``waiting``, until the
@@ -172,6 +173,9 @@ class JobCommands:
             raise InvalidQueryError(f"task_id: {task_id} is already being submitted")
         self._starting.add(task_id)
         try:
+            if params.get("replaces"):
+                earlier = identifier(params, "replaces", parse_task_id)
+                await self._tasks.mark_retried(earlier, task_id)
             existing = await self._tasks.find(task_id)
             task = existing or await self._start(submission, task_id)
         finally:

@@ -21,6 +21,8 @@ MAX_STAGES: Final = 100
 CANCELLED: Final = "cancelled"
 """State and error code of a task that its requester cancelled."""
 
+RETRIED_STAGE: Final = "task.retried"
+
 MAX_CACHED_RECORDS: Final = 1_000
 """Maximum number of records cached in memory, a few KB each.
 
@@ -75,6 +77,12 @@ class TaskRecord:
         if self.error is None:
             return "done"
         return CANCELLED if self.error[0] == CANCELLED else "failed"
+
+    @property
+    def is_retried(self) -> bool:
+        """Whether the task has failed, and its client has submitted another attempt."""
+        is_replaced = any(stage.stage == RETRIED_STAGE for stage in self.stages)
+        return is_replaced and self.state == "failed"
 
     def summary(self) -> dict[str, object]:
         """Return the fields of `TaskReport.summary` for a finished task."""

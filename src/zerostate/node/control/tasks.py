@@ -24,6 +24,7 @@ from zerostate.ids import TaskId, new_task_id, parse_task_id
 from zerostate.node.control.record import (
     CANCELLED,
     MAX_CACHED_RECORDS,
+    RETRIED_STAGE,
     ROUTINE_STAGES,
     Stage,
     TaskRecord,
@@ -189,6 +190,7 @@ class TaskCommands:
         ``executing`` lists the tasks that this node is running for other peers, and
         ``executed`` the latest that it has finished. ``waiting`` lists why tasks are queued.
         ``suspect`` selects the unchecked results of executors that failed a spot check.
+        A ``state`` is as in `status`, or ``retried`` for a failed task with a later attempt.
         """
         limit = integer(params, "limit", DEFAULT_LISTED, MAX_CACHED_RECORDS)
         suspects = self._requester.suspects() if params.get("suspect") else None
@@ -215,9 +217,10 @@ class TaskCommands:
     def _summary(self, task_id: TaskId, task: TaskRecord) -> Mapping[str, object]:
         running = self._running.get(task_id)
         is_queued = self._requester.queue.queue_position(task_id) is not None
+        state = "retried" if task.is_retried else task.state
         return {
             "task_id": task_id,
-            "state": "queued" if is_queued else task.state,
+            "state": "queued" if is_queued else state,
             **(running.report if running else task).summary(),
             "begun_unix_ns": task.stages[0].at_unix_ns,
         }
@@ -325,6 +328,15 @@ class TaskCommands:
             raise StoreUnavailableError(
                 "the task is paid, but its record cannot be written"
             )
+
+    async def mark_retried(self, task_id: TaskId, retry_id: TaskId) -> None:
+        """Record that another attempt replaces a task, if that has failed; best effort."""
+        with suppress(TaskNotFoundError):
+            task = await self._records.find(task_id)
+            if task and task.result and task.state == "failed" and not task.is_retried:
+                text = f"retried as {retry_id}"
+                task.add_stage(Stage(RETRIED_STAGE, text, None, self._clock.wall_ns()))
+                await self._records.end(task_id, task, task.result, task.error)
 
     async def run_again(self, task_id: TaskId, pending: PendingTask) -> None:
         """Continue a task that was pending when the node stopped; see `resume`.

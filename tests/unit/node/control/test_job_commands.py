@@ -13,6 +13,7 @@ from zerostate.execution.examples import sha256_module
 from zerostate.ids import new_task_id
 from zerostate.node.control.jobs import JobCommands
 from zerostate.node.control.record import Stage, TaskRecord
+from zerostate.node.control.server import CommandError
 from zerostate.node.storage.archive import TaskArchive
 from zerostate.node.task.assignment_state import COMPILING
 from zerostate.node.tracing import NodeTracer
@@ -158,3 +159,23 @@ async def submit_and_disconnect(harness, task_id, node=None):
     commands = JobCommands(harness, harness.commands, None, None)
     with trio.CancelScope() as request:
         await commands.submit({**TASK, "task_id": task_id, "job_id": "j"}, progress)
+
+
+async def test_failed_attempt_is_listed_as_retried_once_it_is_replaced(autojump_clock):
+    async def begun_on(_task_id): ...
+
+    async def ignore(*_arguments): ...
+
+    first, second = new_task_id(), new_task_id()
+    async with open_commands() as harness:
+        harness.payments = SimpleNamespace(channels=SimpleNamespace(begun_on=begun_on))
+        harness.requester.ending = ("worker_lost", "killed")
+        commands = JobCommands(harness, harness.commands, None, None)
+        for ids in ({"task_id": first}, {"task_id": second, "replaces": first}):
+            with pytest.raises(CommandError):
+                await commands.submit({**TASK, "job_id": "j", **ids}, ignore)
+        harness.restart()
+        tasks = (await harness.call("task_list"))["tasks"]
+
+    states = {task["task_id"]: task["state"] for task in tasks}
+    assert states == {first: "retried", second: "failed"}
