@@ -535,3 +535,44 @@ def test_script_job_resumes_on_the_module_of_an_earlier_release(
     for changed in (("cache/adapted", "edited"), ("cache/rebuilt",)):
         with pytest.raises(ConfigError, match="different module"):
             run_on(*changed)
+
+
+@pytest.mark.parametrize("is_stalled", [False, True])
+def test_balance_that_becomes_low_is_warned_of_once(
+    node, monkeypatch, capsys, is_stalled
+):
+    call, readings, was_read_twice = node.call, [], asyncio.Event()
+
+    async def with_low_balance(method, params, **keywords):
+        if method == "job_submit" and node.submitted and is_stalled:
+            await asyncio.wait_for(was_read_twice.wait(), 10)
+            assert "low balance" in capsys.readouterr().err
+        response = await call(method, params, **keywords)
+        if method != "info" or not node.submitted:
+            return response
+        readings.append(f"low balance: {len(readings)} wei")
+        if readings[1:]:
+            was_read_twice.set()
+        return {**response, "warnings": readings[-1:]}
+
+    node.call = with_low_balance
+    monkeypatch.setattr(map_run, "WARNING_INTERVAL_S", 0 if is_stalled else 3600)
+    write("in/a", "a")
+    write("in/b", "b")
+
+    assert run("in") == 0
+    assert capsys.readouterr().err.count("low balance") == (0 if is_stalled else 1)
+
+
+def test_retry_names_the_attempt_that_it_replaces(node):
+    submit, attempts = node._submit, []
+
+    def record(params, on_progress):
+        attempts.append(params)
+        return submit(params, on_progress)
+
+    node._submit, node.failures = record, [("worker_lost", None)]
+    write("a", "a")
+
+    assert run("a") == 0
+    assert [each.get("replaces") for each in attempts] == [None, attempts[0]["task_id"]]

@@ -3,7 +3,7 @@
 import asyncio
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, final
@@ -55,6 +55,9 @@ REFRESH_S: Final = 0.25
 LOG_INTERVAL_S: Final = 10.0
 """Interval between progress lines if standard error is not a terminal."""
 
+WARNING_INTERVAL_S: Final = 5.0
+"""Interval at which the node is asked for new warnings, such as a low balance."""
+
 
 def run_map(
     options: TaskOptions,
@@ -80,8 +83,8 @@ def run_map(
         program = program.resuming(fingerprint_of_outputs(output_dir))
         client = connect(node)
         info = asyncio.run(client.call("info", {}, timeout_s=RESPONSE_TIMEOUT_S))
-        warnings = parse_optional(list[str], info.get("warnings")) or ()
-        print_notes(one_line(f"warning: {text}") for text in warnings)
+        warnings = _NodeWarnings(client)
+        warnings.print_new(info)
         with (
             program.snapshot() as program,
             open_job_directory(output_dir, program.fingerprint) as directory,
@@ -100,7 +103,9 @@ def run_map(
             job = _Job(client, runner, program, directory, span_params)
             if not keep_going and len(inputs) > FIRST_INPUTS:
                 job.first_labels = list(inputs)[:FIRST_INPUTS]
-            error = run_until_stopped(job.run(inputs)) or job.files.error
+            error = (
+                run_until_stopped(warnings.during(job.run(inputs))) or job.files.error
+            )
             if directory.unsettled:  # a repeated Ctrl-C aborts the job's own clean-up
                 run_until_stopped(job.files.settle())
             asyncio.run(confirm_payments(client, directory))
@@ -112,6 +117,7 @@ def run_map(
         elapsed_s = time.monotonic() - started_s
         print_text(job.lines(len(inputs), output_dir, names, elapsed_s))
     print_notes(_hidden_input_notes(hidden))
+    asyncio.run(warnings.refresh())
     if runner.warning:
         print_notes([one_line(f"warning: {runner.warning}")])
     if error is not None:
@@ -142,6 +148,41 @@ def _peer_names(client: ControlClient) -> Response:
 
 def _warn_of_change(label: str) -> None:
     print_notes([f"warning: {label} changed while it was being processed"])
+
+
+@final
+class _NodeWarnings:
+    """Printer of the node's warnings, each once."""
+
+    def __init__(self, client: ControlClient) -> None:
+        self._client: Final = client
+        self._subjects: Final = set[str]()
+
+    def print_new(self, info: Response) -> None:
+        for text in parse_optional(list[str], info.get("warnings")) or ():
+            # The details after the colon, such as the balance, keep changing.
+            if (subject := text.partition(": ")[0]) not in self._subjects:
+                self._subjects.add(subject)
+                print_notes([one_line(f"warning: {text}")])
+
+    async def refresh(self) -> None:
+        # The node may be restarting, and the terminal may be closed.
+        with suppress(ZeroStateError, OSError):
+            self.print_new(
+                await self._client.call("info", {}, timeout_s=RESPONSE_TIMEOUT_S)
+            )
+
+    async def during(self, work: Awaitable[None]) -> None:
+        follower = asyncio.create_task(self._follow())
+        try:
+            await work
+        finally:
+            follower.cancel()
+
+    async def _follow(self) -> None:
+        while True:
+            await asyncio.sleep(WARNING_INTERVAL_S)
+            await self.refresh()
 
 
 @final
