@@ -18,6 +18,7 @@ OTHER_OPTIONS = {
     "--enable-feature",  # Prometheus
     "--web",  # Prometheus, whose options have dots
     "--no-shards",  # the module that prints the ClickHouse schema
+    "--fund",  # the development chain
 }
 """The options that guides mention, but that do not belong to `zerostate` or its plugin."""
 

@@ -106,7 +106,7 @@ def test_hint_of_an_error_replaces_the_hint_for_its_code():
         ("guild_not_formed", "bootstrap"),
         ("guild_not_formed", "zerostate node peers"),
         ("guild_not_formed", "zerostate node unban"),
-        ("task_not_found", "across restarts"),
+        ("task_not_found", "evidence_max_age_s"),
         ("guild_full", "zerostate guild show"),
         ("no_executor", "price"),
         ("peer_unreachable", "relay"),

@@ -86,7 +86,7 @@ def show_channel(
 
 @channel_app.command("close")
 def close_channel(
-    channel_id: Annotated[str | None, argument("[ID]", _ID_HELP)] = None,
+    channel_id: Annotated[str | None, argument("ID", _ID_HELP)] = None,
     *,
     close_all: Annotated[
         bool, option("--all", "Close all of the node's channels.")

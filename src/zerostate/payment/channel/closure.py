@@ -42,7 +42,7 @@ from zerostate.units import Minor
 GRACE_S: Final = 60
 """Time that the payee waits for the payer to submit a final state before doing so itself."""
 
-PATIENCE_S: Final = 600
+SIGNATURE_TIMEOUT_S: Final = 600
 """Time for which the close of a used-up channel waits for an absent payee.
 
 A restart of the payee must not cause a unilateral close, which costs more gas and locks
@@ -102,7 +102,9 @@ class Closer:
             return
         async with self._ctx.lock_channel(channel_id) as channel:
             if channel.life.accepts_payments:
-                await self._sign_final(channel, self._ctx.now_unix_s() + PATIENCE_S)
+                await self._sign_final(
+                    channel, self._ctx.now_unix_s() + SIGNATURE_TIMEOUT_S
+                )
 
     async def close_cooperatively(self, channel_id: ChannelId) -> None:
         """As the payer, obtain the payee's signature on the final state, and settle.

@@ -39,7 +39,7 @@ DRAIN_WAIT_S: Final = 0.5
 After an outage the normal backoff would be half a minute.
 """
 
-PATIENCE_S: Final = 300.0
+RETRY_TIMEOUT_S: Final = 300.0
 """Default time after which a batch moves to the spool, or makes way for others in a full
 queue. The receiver may be failing because of this very batch.
 """
@@ -422,7 +422,7 @@ class DeliveryWorker:
     def _max_elapsed_s(self) -> float:
         if (configured_s := self._config.retry.max_elapsed_s) is not None:
             return configured_s
-        return PATIENCE_S if self.has_spool or self._has_overflowed else math.inf
+        return RETRY_TIMEOUT_S if self.has_spool or self._has_overflowed else math.inf
 
     def _report_failure(self, outcome: RetryableFailure | PermanentFailure) -> None:
         if self._failures == 0:

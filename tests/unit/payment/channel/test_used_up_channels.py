@@ -6,7 +6,7 @@ from kit.payment.chain_parties import MemoryWorld
 from kit.payment.parties import PAYEE, PAYER, open_pair
 from zerostate.errors import PaymentError, PeerUnreachableError, RemoteError
 from zerostate.payment import ExpectedStream, channels
-from zerostate.payment.channel.closure import PATIENCE_S
+from zerostate.payment.channel.closure import SIGNATURE_TIMEOUT_S
 from zerostate.payment.channel.ledger import load_row
 from zerostate.units import Minor
 
@@ -102,7 +102,7 @@ async def test_close_waits_for_absent_payee_across_a_restart(world, does_return)
             if does_return:
                 pair.reconnect()
             else:
-                await pair.travel(PATIENCE_S + 1)
+                await pair.travel(SIGNATURE_TIMEOUT_S + 1)
             await pair.until("payer", old, "settled" if does_return else "disputed")
 
 

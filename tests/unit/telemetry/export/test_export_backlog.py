@@ -18,7 +18,7 @@ from zerostate.telemetry import BatchConfig
 from zerostate.telemetry.export import ExportPipeline, HttpTarget
 from zerostate.telemetry.export.awaited import AwaitedReceiver, AwaitedTarget
 from zerostate.telemetry.export.batch import ExportSuccess, PermanentFailure
-from zerostate.telemetry.export.delivery import PATIENCE_S
+from zerostate.telemetry.export.delivery import RETRY_TIMEOUT_S
 from zerostate.telemetry.export.lost_spans import MARKER
 from zerostate.telemetry.settings.destinations import logs_destination
 from zerostate.telemetry.settings.effective import resolve
@@ -134,7 +134,7 @@ def test_trace_that_is_lost_entirely_gets_no_marker():
 def fail_for_long(bench):
     for _ in range(3):
         bench.work()
-        bench.clock.advance(PATIENCE_S)
+        bench.clock.advance(RETRY_TIMEOUT_S)
 
 
 def test_batch_outlasts_a_long_outage_while_memory_is_free():
