@@ -9,6 +9,7 @@ import trio
 from zerostate.errors import (
     GuildError,
     GuildFullError,
+    GuildNotFoundError,
     NotAMemberError,
     OverloadedError,
     ZeroStateError,
@@ -160,13 +161,19 @@ class Founder:
     async def _join(self, message: Message) -> bytes:
         self._joins.charge(message.author)
         body = parse(pb.Join(), message.body)
-        guild_id, join = parse_id(body.guild_id), open_join(body.request)
+        guild_id = parse_id(body.guild_id)
+        # An unknown guild costs no verification, but a late worker still gets its turn.
+        try:
+            self._context.registry.find(guild_id)
+        except GuildNotFoundError:
+            self._context.registry.find_ended(guild_id)
+        join = open_join(body.request)
         if join.subject != message.author or join.request.guild_id != guild_id:
             raise GuildError("join request belongs to another peer or guild")
         self._turns.note(join.member)
         guild = self._context.find_created(guild_id)
         await self._turns.wait(guild, join.member, self._context.peers.connected())
-        self._context.find_created(guild_id)  # it may have been dissolved meanwhile
+        self._context.find_created(guild_id)  # it may have been dissolved by now
         if guild.log.has_joined(message.author):
             self._rejoins.charge(message.author)
         if guild.membership.find(message.author) == join.member:
