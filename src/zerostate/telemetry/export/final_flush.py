@@ -34,7 +34,8 @@ def add(provider: object) -> None:
 
 @functools.cache
 def _handle_in_children() -> None:
-    os.register_at_fork(after_in_child=_install_handler)
+    if hasattr(os, "register_at_fork"):  # not on Windows, which does not fork
+        os.register_at_fork(after_in_child=_install_handler)
 
 
 def _install_handler() -> None:
