@@ -190,7 +190,7 @@ async def job_scenario(world):
             record_outcome("")
         await cancellation_scenario(
             world,
-            job=JobPart("job", "second"),
+            job=JobPart("job", "second", is_budget_limited=True),
             trace_headers=headers,
             manifest={"limits": {"fuel": 10**11}},
         )

@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -25,10 +26,9 @@ HOSTILE = 0xBAD1
 
 @pytest.fixture(scope="module")
 def paid(stack: StackProcess, tmp_path_factory: pytest.TempPathFactory) -> str:
-    """Store a successful, paid task and return its trace ID."""
-    return stored(
-        stack, trio.run(record_task_trace, tmp_path_factory.mktemp("paid"))[0]
-    )
+    """Store a successful, paid and unchecked task and return its trace ID."""
+    record = partial(record_task_trace, spot_check_ratio=0)
+    return stored(stack, trio.run(record, tmp_path_factory.mktemp("paid"))[0])
 
 
 @pytest.fixture(scope="module")

@@ -10,6 +10,8 @@ from kit.stack.stores import FOUR_SPAN_SEGMENTS, numbers, one, with_store, write
 from zerostate._base.platform.files import is_private
 from zerostate.cli.main import main
 from zerostate.errors import StoreUnavailableError
+from zerostate.stack.access.token_file import add_token
+from zerostate.stack.access.tokens import INACTIVE_TOKENS_FILE
 from zerostate.stack.store.model.logs import LogQuery
 from zerostate.stack.store.segments.write.backup import back_up
 from zerostate.testing import FakeClock
@@ -23,7 +25,7 @@ def test_backup_of_open_store_includes_segments_and_wal(tmp_path, capsys):
     async def copy_while_open(store):
         await write(*range(1, 11))(store)
         await store.tidy()
-        (data / "tokens.json").write_text("{}")
+        add_token(data, "anna", ["read"])
         assert main(["backup", str(copy), "--data", str(data), "--json"]) == 0
         return await write(11)(store)
 
@@ -34,7 +36,7 @@ def test_backup_of_open_store_includes_segments_and_wal(tmp_path, capsys):
         path.stat().st_size for path in copy.rglob("*") if path.is_file()
     )
     assert list(copy.glob(SEGMENTS))
-    assert (copy / "tokens.json").read_text() == "{}"
+    assert "anna" in (copy / INACTIVE_TOKENS_FILE).read_text()
     assert is_private(copy)
     assert [path.name for path in copy.parent.iterdir()] == ["monday"]
     assert with_store(copy, numbers, FOUR_SPAN_SEGMENTS) == list(range(1, 11))
