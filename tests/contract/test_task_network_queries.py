@@ -8,10 +8,13 @@ from kit.stack.peers import peer
 from kit.stack.spans import MS_NS, T0_NS, batch, span
 from zerostate.semconv import attributes as attr
 from zerostate.stack.api.native.task_network import task_search
+from zerostate.stack.api.native.task_network.jobs import JobsApi, RetriedAttempts
 from zerostate.stack.api.native.task_network.task_search import TaskFilter
+from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import TraceQuery
 from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.task_network.network import payments
+from zerostate.testing import FakeClock
 
 _END_NS = T0_NS + 60_000 * MS_NS
 
@@ -123,9 +126,11 @@ _TASKS = peer(
 def _pages(query_store, limit=10, **params):
     async def read(reader):
         pages, query = [], TraceQuery(operation="task.run", limit=limit)
+        reader, clock = adapt_reader(reader), FakeClock()
+        retried = RetriedAttempts(JobsApi(reader, clock, RunningSpans(clock)))
         while not pages or query.after:
             matches = await task_search.find_finished(
-                adapt_reader(reader), TaskFilter.of(params), query, _END_NS
+                reader, TaskFilter.of(params), query, _END_NS, retried
             )
             pages.append([task["label"] for task in matches.tasks.values()])
             query = replace(query, after=matches.after)

@@ -24,6 +24,15 @@ EXECUTION = (
 """Spans that each task execution emits exactly once."""
 
 
+def assert_executed_once(stored: StoredTraces, tasks: int) -> None:
+    """Assert that each task ran once, apart from the requesters' spot checks."""
+    names = stored.names()
+    assert names["task.rerun"] > 0
+    for name in EXECUTION:
+        is_repeated = ".wasm." in name or name == "execution.resources.measure"
+        assert names[name] == tasks + is_repeated * names["task.rerun"]
+
+
 def assert_requests_arrived(stored: StoredTraces) -> None:
     """Assert that each request was handled once, or failed on the sender's side.
 

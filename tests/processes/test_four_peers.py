@@ -3,8 +3,8 @@
 import pytest
 
 from processes.accounting import (
-    EXECUTION,
     assert_all_succeeded,
+    assert_executed_once,
     assert_gossip_arrived,
     assert_report_agrees,
     assert_requests_arrived,
@@ -36,11 +36,7 @@ def test_four_peers_run_twenty_tasks_with_complete_traces(tmp_path):
     for result in results:
         trace = stored[result.trace_id]
         assert_report_agrees(result, trace, network.names, members=MEMBERS)
-    names = stored.names()
-    assert names["task.rerun"] > 0
-    for name in EXECUTION:
-        is_repeated = ".wasm." in name or name == "execution.resources.measure"
-        assert names[name] == TASKS + is_repeated * names["task.rerun"]
+    assert_executed_once(stored, TASKS)
     assert_requests_arrived(stored)
     assert_gossip_arrived(stored, stats)
     assert {name: counts.get("peers.lost", 0) for name, counts in stats.items()} == (

@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 import pytest
 
 from processes.accounting import (
-    EXECUTION,
     assert_all_succeeded,
+    assert_executed_once,
     assert_gossip_arrived,
     assert_report_agrees,
     assert_requests_arrived,
@@ -78,8 +78,7 @@ def test_twelve_peers_run_two_hundred_tasks_with_complete_traces(tmp_path):
     for result in results:
         trace = stored[result.trace_id]
         assert_report_agrees(result, trace, network.names, members=MEMBERS)
-    for name in EXECUTION:
-        assert stored.names()[name] == TASKS
+    assert_executed_once(stored, TASKS)
     assert_requests_arrived(stored)
     assert_gossip_arrived(stored, stats)
 
@@ -107,8 +106,7 @@ def test_strangers_join_in_the_trace_of_the_task(tmp_path):
             linked_count += len(ids)
     # Three of the nine candidates are witnesses, who are never paid.
     assert linked_count >= TASKS
-    for name in EXECUTION:
-        assert stored.names()[name] == TASKS
+    assert_executed_once(stored, TASKS)
     assert_requests_arrived(stored)
     assert_gossip_arrived(stored, stats)
     assert_no_peer_lost(stats)
