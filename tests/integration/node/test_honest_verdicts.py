@@ -293,7 +293,7 @@ async def test_retries_of_a_queued_task_add_no_spans(
     async with open_world(tmp_path) as world, trio.open_nursery() as nursery:
         nursery.start_soon(world.run, sha256_module())
         await is_busy.wait()
-        report = await world.run(sha256_module(), members=1)
+        report = await world.run(sha256_module(), members=1, spot_check_ratio=0)
 
     assert len(rejections) >= QUEUED_ATTEMPTS
     recording = recording_of(world, report)
