@@ -324,29 +324,6 @@ def test_requests_with_only_the_type_of_an_exception_are_grouped_by_it(with_stor
     assert len(groups["Shop.Declined (HTTP 500)"][1]) == 2
 
 
-def test_renamed_requests_keep_the_group_ids_of_release_0_7(with_store):
-    routed = http(500) | {"http.route": "/a"}
-    thrown = (
-        ("exception.type", "KeyError"),
-        ("exception.message", "no key"),
-        (
-            "exception.stacktrace",
-            "    (shop 0.1.0) lib/shop/pay.ex:12: Shop.Pay.charge/1",
-        ),
-    )
-    events = [Event(T0_NS, "exception", thrown)]
-    spans = Recording()
-    typed = routed | {"error.type": "Shop.Declined"}
-    spans.add("aspgeneric GET", 1, facts=typed, error="")
-    spans.add("elixirgeneric GET", 1, facts=routed, error="", events=events)
-
-    body = _examine(with_store, spans, lambda views: views.get("errors"))
-
-    former = {each["service"]: each["formerIds"] for each in body["groups"]}
-    assert "34f7295eca999009" in former["aspgeneric"]
-    assert "302e86f7010c5f57" in former["elixirgeneric"]
-
-
 def test_request_without_an_end_lasts_as_long_as_its_spans(with_store):
     spans = Recording()
     spans.add(

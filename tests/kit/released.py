@@ -4,9 +4,10 @@ import gzip
 import json
 import os
 import shutil
+import sqlite3
 import threading
 import time
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -101,6 +102,21 @@ class Released:
             env={**os.environ, "ZEROSTATE_KEEP": "50y"},
             main=partial(run_stack_at, start_unix_s),
         )
+
+    def change_error_ids(self, data):
+        """Make a directory look as if its release had had other rules of grouping.
+
+        Returns the new, former id of each group.
+        """
+        with closing(sqlite3.connect(self.directory / data / "incidents.db")) as db, db:
+            ids = {key: key[::-1] for (key,) in db.execute("select id from errors")}
+            db.executemany("update errors set id = ?2 where id = ?1", ids.items())
+        path = self.directory / data / "triage.json"
+        text = path.read_text()
+        for key, former in ids.items():
+            text = text.replace(f'"{key}":', f'"{former}":')
+        path.write_text(text)
+        return ids
 
     @contextmanager
     def running_chain(self):

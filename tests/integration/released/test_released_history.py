@@ -91,50 +91,25 @@ def test_recurring_errors_keep_their_first_occurrence(released, recorded, traffi
     assert first_seen(groups) == first_seen(recorded["error_groups"])
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "release",
-    [each for each in RELEASES if each.name in {"7c9f78f5", "c0f3b40e"}],
-    ids=lambda each: each.name,
-)
-def test_regrouped_errors_keep_links_and_states_and_are_not_notified(
+def test_regrouped_errors_keep_links_and_states_without_their_spans(
     released, recorded, traffic
 ):
-    def fail(service, message):
-        # No release up to 0.5.0 could read this frame, so it did not affect the id.
-        thrown = {"exception.stacktrace": "   bei Shop.Pay() in /src/Shop.cs:Zeile 4."}
-        event = {"name": "exception", "attributes": traffic._attributes(thrown)}
-        at_s = now_s + 30
-        span = traffic._request(service, at_s, 10, message) | {"events": [event]}
-        resource = {"attributes": traffic._attributes({"service.name": service})}
-        url = stack.ready["otlp_http"]
-        traffic.post_otlp(url, "traces", "Spans", {"spans": [span]}, resource)
+    former_ids = released.change_error_ids("history")
+    decided = [each for each in recorded["error_groups"] if each["status"] != "open"]
+    assert {each["status"] for each in decided} == {"resolved", "ignored"}
 
     now_s = recorded["stopped_unix_s"] + MONTH_S
-    rules = released.directory / "alerts.yaml"
-    groups = [each for each in recorded["error_groups"] if each["status"] != "resolved"]
-    assert {each["status"] for each in groups} == {"open", "ignored"}
-
-    with Receiver() as webhook:
-        rules.write_text(
-            f"webhook: {webhook.url}\nnotify: [errors]\n"
-            "groups: [{name: tick, interval: 1s, rules: []}]\n"
-        )
-        with released.incident_stack(now_s, "--alerts", rules, data="history") as stack:
-            for old in groups:
-                fail(old["service"], old["message"])
-            fail("bakery", "oven is cold")
-            wait_for_alert(webhook, "firing", "bakery")
-            wait_until(lambda: not stack.get("/api/zs/alerts")["webhook"]["waiting"])
-            labels = [e["labels"] for e in wait_for_alert(webhook, "firing", "bakery")]
-            for old in groups:
-                [new] = stack.get("/api/zs/errors", group=old["id"])["groups"]
-                assert new["formerIds"] == [old["id"]]
-                for field in ("status", "firstSeenUnixNano"):
-                    assert new[field] == old[field]
-
-    errors = [each for each in labels if each["alertname"] == "ZeroStateErrorGroup"]
-    assert [each["service"] for each in errors] == ["bakery"]
+    start_s = now_s - traffic.TRAFFIC_S
+    with released.incident_stack(now_s, data="history") as stack:
+        url = stack.ready["otlp_http"]
+        traffic.send_slow_database(url, start_s, ["card expired", "shelf is empty"])
+        for service in ("till", "florist"):
+            traffic.send_deployment(url, start_s, service)
+        for old in decided:
+            link = {"group": former_ids[old["id"]], "start": start_s, "end": now_s}
+            [new] = stack.get("/api/zs/errors", **link)["groups"]
+            assert new["status"] == old["status"].replace("resolved", "regressed")
+            assert new["firstSeenUnixNano"] == old["firstSeenUnixNano"]
 
 
 def test_queued_notification_is_delivered_once_and_no_other_is_repeated(

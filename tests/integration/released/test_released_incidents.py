@@ -155,6 +155,24 @@ def test_error_groups_keep_their_status_and_silences_are_listed(released, record
     assert errors["statusCounts"] == {"open": 1, "resolved": 1, "ignored": 1}
 
 
+@pytest.mark.parametrize(
+    "release",
+    [path for path in RELEASES if (path / "incidents/incidents.db.gz").exists()],
+    ids=lambda release: release.name,
+)
+def test_regrouped_errors_keep_their_links_and_states(released, recorded):
+    former_ids = released.change_error_ids("incidents")
+    path, errors = recorded_response(recorded, "/api/zs/errors")
+
+    with released.incident_stack(recorded["stopped_unix_s"]) as stack:
+        groups = poll(stack, path)["groups"]
+
+    assert {each["id"]: (each["status"], each["formerIds"]) for each in groups} == {
+        each["id"]: (each["status"], [former_ids[each["id"]]])
+        for each in errors["groups"]
+    }
+
+
 def test_reported_incident_is_resolved_without_being_reported_again(
     released, recorded, monkeypatch
 ):

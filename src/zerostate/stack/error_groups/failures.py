@@ -273,7 +273,7 @@ def _identity_without_message(cause: Failure) -> Hashable:
         ),
         *(cause.environment, cause.environments, cause.version, cause.has_orphans),
         *(cause.origin["operation"], cause.is_provisional, cause.is_from_log),
-        *(cause.former_ids, *cause.frames),
+        *cause.frames,
     )
 
 

@@ -1,17 +1,11 @@
-"""The id of an error's group, and the ids that earlier releases gave it.
-
-`_details` has the rules of release 0.4.0, and `_database_details` those that 0.5.0 added.
-Release 0.6.0 applied `identity` to the results of `_as_released` and `_released_root`.
-Their results must not change, because links and states refer to them.
-"""
+"""The id of an error's group. After a change, raise the revision in `history.py`."""
 
 import hashlib
 import re
-from collections.abc import Hashable, Mapping
-from dataclasses import replace
+from collections.abc import Hashable
 from typing import Final, NamedTuple
 
-from zerostate.stack.error_groups.messages import WRAPPER_NOTE, sent_fields
+from zerostate.stack.error_groups.messages import WRAPPER_NOTE
 from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.otlp import AnyValue, SpanKind
 from zerostate.stack.store.aggregates.failure_shapes import CALLEE_KEYS
@@ -19,18 +13,14 @@ from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.error_groups.fingerprint import (
     SCHEMA_OBJECT,
     RootCause,
-    Rules,
     class_name,
     dependency_message,
     message_key,
     normalise_message,
-    root_cause,
     skip_blank_lines,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import (
-    BROWSER_FRAME,
     MAX_LINE_CHARS,
-    TRANSLATED_FRAME,
 )
 from zerostate.trace_analysis.reading.call_status import http_status
 from zerostate.trace_analysis.reading.tables.conventions import (
@@ -41,8 +31,6 @@ from zerostate.trace_analysis.reading.tables.conventions import (
     first_text,
 )
 
-MAX_HASHED_CHARS: Final = 100_000
-
 _MISSING_COLUMN: Final = re.compile(
     r'column "?([\w.]+)"?(?: of relation "[^"]+")? does not exist'
     r"|(?:Unknown column '|Invalid column name '|no such column: |has no column named )([\w.]+)"
@@ -50,12 +38,6 @@ _MISSING_COLUMN: Final = re.compile(
 
 _APPENDED_VALUE: Final = re.compile(r"( [^ :]+): .*")
 """The text after a phrase and a colon, as in ``unknown user: ann``."""
-
-_LATER_KEYS: Final = frozenset((*DB_SYSTEM, *CALLEE_KEYS)) - {
-    *("db.system.name", "db.system", "service.peer.name", "peer.service"),
-    *("server.address", "net.peer.name"),
-}
-"""The attributes that are part of an id, but that the releases up to 0.7.0 did not read."""
 
 
 class Identity(NamedTuple):
@@ -88,63 +70,6 @@ def identity(cause: TraceError, root: RootCause) -> Identity:
         details.append(_APPENDED_VALUE.sub(r"\1", normalise_message(root.message)))
     ignores_message = root.is_located and not root.is_ambiguous
     return Identity(_id(cause, tuple(details)), ignores_message)
-
-
-def id_of_0_7(cause: TraceError, exception: Mapping[str, AnyValue]) -> str:
-    """Return the id that release 0.7.0 gave an error, whose message did not name its type."""
-    kind, message, stacktrace = sent_fields(exception)
-    stacktrace = "" if cause.caller else stacktrace
-    root = root_cause(kind, message, stacktrace, rules=Rules.RELEASE_0_7)
-    origin = cause.origin | {"message": (cause.unnamed or cause.origin)["message"]}
-    return identity(_with_released_keys(cause)._replace(origin=origin), root).group_id
-
-
-def former_ids(cause: TraceError, exception: Mapping[str, AnyValue]) -> tuple[str, ...]:
-    """Return the ids that the releases 0.6.0, 0.5.0 and 0.4.0 gave an error."""
-    kind, message, stacktrace = sent_fields(exception)
-    root = _released_root(kind, message, "" if cause.caller else stacktrace)
-    return identity(_as_released(cause), root).group_id, *released_ids(cause, root)
-
-
-def released_ids(cause: TraceError, root: RootCause) -> tuple[str, str]:
-    """Return the ids that the releases 0.5.0 and 0.4.0 gave an error with the cause `root`."""
-    former = _as_released(cause.former or cause)
-    kind, message, stacktrace = sent_fields(former.exception)
-    unparsed = _released_root(kind, message, "")
-    text = stacktrace[:MAX_HASHED_CHARS]
-    if former.caller or not text or TRANSLATED_FRAME.search(text):
-        root = unparsed
-    elif cause.former:
-        root = _released_root(kind, message, stacktrace)
-    newer = _database_details(former, root) or _details(former, root)
-    older = _details(former, unparsed if BROWSER_FRAME.search(text) else root)
-    return _id(former, newer), _id(former, older)
-
-
-def _released_root(kind: str, message: str, stacktrace: str) -> RootCause:
-    return root_cause(
-        kind, _released_message(message), stacktrace, rules=Rules.RELEASE_0_6
-    )
-
-
-def _with_released_keys(cause: TraceError) -> TraceError:
-    span = cause.row.span
-    attributes = tuple(each for each in span.attributes if each[0] not in _LATER_KEYS)
-    row = replace(cause.row, span=replace(span, attributes=attributes))
-    return cause._replace(row=row)
-
-
-def _as_released(cause: TraceError) -> TraceError:
-    cause = _with_released_keys(cause)
-    span = cause.row.span
-    status = replace(span.status, message=_released_message(span.status.message))
-    row = replace(cause.row, span=replace(span, status=status))
-    return cause._replace(row=row, origin=cause.unnamed or cause.origin)
-
-
-def _released_message(message: str) -> str:
-    """Omit the text after leading blank lines, which the releases up to 0.6.0 did not read."""
-    return message.removesuffix(skip_blank_lines(message)) or message
 
 
 def _id(cause: TraceError, details: tuple[Hashable, ...]) -> str:

@@ -21,6 +21,7 @@ from zerostate.stack.derived.feed import RECENT_S, FeedEntry, FeedState
 from zerostate.stack.derived.limits import LIVE_S, SLICE_S
 from zerostate.stack.error_groups.failures import Failures, Mark, has_mark
 from zerostate.stack.error_groups.marked_minutes import MarkedMinutes
+from zerostate.stack.error_groups.migration import successors
 from zerostate.stack.error_groups.search import MAX_CUT_NS, FailureSearch, Part
 from zerostate.stack.error_groups.table import (
     SLOT_NS,
@@ -48,7 +49,7 @@ _PAST_EFFORT: Final = 10
 
 _UPKEEP_INTERVAL_S: Final = 60
 
-_REVISION: Final = 8
+_REVISION: Final = 9
 """Raise it if the rules of grouping or the fields of `Failures` change."""
 
 
@@ -297,13 +298,11 @@ class ErrorHistory(Consumer):
             for number, each in slots.items()
         }
         occurrences = [(n, e) for n, own in found.items() for e in _occurrences(own)]
-        causes = (each for own in found.values() for each in own.causes)
-        renamed = {(each.former_ids, each.group_id) for each in causes}
         with self.data.database.transaction():
             # The sequence numbers of a database that has been rebuilt start over.
             if feed.epoch == self.data.feed.state.epoch:
                 self.table.start_revision(_REVISION)
-                self.table.add_successors(renamed)
+                self._migrate(found)
                 for number in found:
                     self._forget_deleted(number)
                 self.table.store(slots, [*occurrences, *gaps])
@@ -315,6 +314,15 @@ class ErrorHistory(Consumer):
             self._sequences[number] = feed.sequence
             if digest is None:
                 del self._sequences[number]
+
+    def _migrate(self, found: Mapping[int, Failures]) -> None:
+        """Link the groups of the slots that no search has seen since an upgrade."""
+        renamed = {
+            pair
+            for number in found.keys() - self._sequences.keys()
+            for pair in successors(self.table.predating_upgrade(number), found[number])
+        }
+        self.table.add_successors(renamed, inherits_state=True)
 
     def _slot(self, number: int, old: Slot, now_s: float) -> Slot:
         new, last = _totals(number, self._feed), _last(number, self._feed)

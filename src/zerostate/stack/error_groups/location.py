@@ -27,7 +27,6 @@ class Location(NamedTuple):
         spans: All spans, with display names for services.
         log: The exception that the origin logged.
         outer: The exception in which an ancestor repeats the error of a call.
-        former: The location according to release 0.5.0, if that is another.
     """
 
     spans: list[SpanOutline]
@@ -35,7 +34,6 @@ class Location(NamedTuple):
     log: Attributes
     consequence: Consequence
     outer: Attributes = ()
-    former: "Location | None" = None
 
 
 def locate(
@@ -156,7 +154,6 @@ def _refined(
         logs[origin],
         consequence_of(origin, spans, requests),
         outer=next(outer, ()) if call.step else (),
-        former=None if spans[origin] == coarse.origin else coarse,
     )
 
 

@@ -90,11 +90,9 @@ class TraceError(NamedTuple):
         callers: The application's frames, if the exception itself has none.
         outer: The exception in which an ancestor repeats the error of a call.
         is_rejection: Whether the origin only passes on the status that rejected the request.
-        former: The diagnosis of release 0.5.0, if that has another origin.
         stored: The origin span as it was sent, if `row` differs; see `judged_spans`.
-        literal: The diagnosis of release 0.6.0, which read spans as they were sent, if it may differ.
         is_from_record: Whether `exception` stands for a log record without an exception.
-        unnamed: The origin without the recorded name of a peer or type of an error, as earlier releases had it.
+        unnamed: The origin without the recorded name of a peer or type of an error.
     """
 
     origin: ErrorOrigin
@@ -108,9 +106,7 @@ class TraceError(NamedTuple):
     callers: Sequence[Frame] = ()
     outer: Attributes = ()
     is_rejection: bool = False
-    former: "TraceError | None" = None
     stored: StoredSpan | None = None
-    literal: "TraceError | None" = None
     is_from_record: bool = False
     unnamed: ErrorOrigin | None = None
 
@@ -184,14 +180,14 @@ class ErrorDiagnoser:
         if not (is_changed or any(e.status == StatusCode.ERROR for e in outlines)):
             return None
         logged = await _logged_exceptions(log_reader, trace_id)
-        find = partial(self._find, trace_id, logged, is_whole=is_whole)
-        error = literal = await find(outlines, sent)
-        if is_changed and (error := await find(_outlines_of(rows), rows)):
-            stored = sent[rows.index(error.row)]
-            error = error._replace(stored=stored, literal=literal)
+        if is_changed:
+            outlines = _outlines_of(rows)
+        error = await self._find(trace_id, logged, outlines, rows, is_whole=is_whole)
+        if error and is_changed:
+            error = error._replace(stored=sent[rows.index(error.row)])
         if error and error.needs_record and not error.is_rejection:
             record = await self.records.exception_in(error.row)
-            return _with_record(error, record, literal) if record else error
+            return _with_record(error, record) if record else error
         return error
 
     async def _find(
@@ -216,11 +212,7 @@ class ErrorDiagnoser:
         found = await asyncio.to_thread(locate, outlines, logged, types, rows)
         if found is None:
             return None
-        error = await self._describe(trace_id, found, outlines, rows)
-        if found.former is None:
-            return error
-        former = await self._describe(trace_id, found.former, outlines, rows)
-        return error._replace(former=former)
+        return await self._describe(trace_id, found, outlines, rows)
 
     async def _details(
         self,
@@ -409,16 +401,13 @@ def _outlines_of(rows: Sequence[StoredSpan]) -> list[SpanOutline]:
     return outlines_of(rows, labels)
 
 
-def _with_record(
-    error: TraceError, record: Attributes, literal: TraceError | None
-) -> TraceError:
+def _with_record(error: TraceError, record: Attributes) -> TraceError:
     exception = dict(record)
     root = root_cause(*exception_fields(exception))
     return error._replace(
         origin=error.origin | {"message": shortened(root.text)},
         exception=exception,
         callers=root.frames or logging_frames(exception),
-        literal=literal,
         is_from_record=True,
     )
 

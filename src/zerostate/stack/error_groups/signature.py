@@ -5,13 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple, Self
 
 from zerostate.semconv.attributes import STDERR
-from zerostate.stack.error_groups.group_ids import (
-    MAX_HASHED_CHARS,
-    former_ids,
-    id_of_0_7,
-    identity,
-    stable_hash,
-)
+from zerostate.stack.error_groups.group_ids import identity, stable_hash
 from zerostate.stack.error_groups.impact import HANDLED_NOTE
 from zerostate.stack.error_groups.messages import (
     MAX_MESSAGE_CHARS,
@@ -57,6 +51,8 @@ from zerostate.trace_analysis.reading.tables.conventions import (
     first_text,
 )
 from zerostate.trace_analysis.reading.tables.dialects import STATUS_SPELLINGS
+
+_MAX_HASHED_CHARS: Final = 100_000
 
 _NUMBER: Final = re.compile(r"\b(?:0x)?[0-9a-f]{8,}\b|(?<![A-Za-z_])[0-9]+")
 _ERROR_CLASS: Final = re.compile(ERROR_CLASS)
@@ -191,7 +187,6 @@ class Failure(NamedTuple):
         is_provisional: Whether later spans of other traces may identify the callee, or a later
             log record the error.
         is_from_log: Whether the exception is that of a log record.
-        former_ids: The other ids that earlier releases gave it, newest first.
         user: The `user_hash` of the trace's user.
     """
 
@@ -215,7 +210,6 @@ class Failure(NamedTuple):
     environments: tuple[str, ...]
     is_provisional: bool
     is_from_log: bool
-    former_ids: tuple[str, ...] = ()
     user: int = 0
 
     @classmethod
@@ -239,7 +233,6 @@ class Failure(NamedTuple):
             ignores_message=False,
             title=shortened(f"{name or 'Error'} in {error.program or 'a program'}"),
             frames=[],
-            former_ids=(),
         )
 
     @classmethod
@@ -251,14 +244,8 @@ class Failure(NamedTuple):
         # The frames of a call without a response are the caller's, which is not at fault.
         root = root_cause(kind, message, "" if cause.caller else stacktrace)
         group_id, ignores_message = identity(cause, root)
-        literal = cause.literal or cause
-        older = former_ids(literal, _exception_of(literal))
-        # Release 0.7.0 did not read an exception from attributes.
-        newer = literal if exception_in(dict(span.attributes)) else cause
-        released = dict.fromkeys((id_of_0_7(newer, _exception_of(newer)), *older))
         return cls(
             group_id=group_id,
-            former_ids=tuple(each for each in released if each != group_id),
             content_hash=_content_hash(cause),
             ignores_message=ignores_message,
             signature=Signature.of(cause),
@@ -320,7 +307,7 @@ def _content_hash(cause: TraceError) -> str:
         first_text(dict(cause.row.origin.resource.attributes), NAMESPACE_KEY),
         first_text(attributes, *STATUS_KEYS),
         first_text(attributes, *URL).partition("?")[0] if not cause.exception else "",
-        *(_NUMBER.sub("", text[:MAX_HASHED_CHARS]) for text in texts),
+        *(_NUMBER.sub("", text[:_MAX_HASHED_CHARS]) for text in texts),
     )
     return stable_hash(parts)
 

@@ -5,7 +5,7 @@ In the stored names `period` and `error_periods`, a period is a slot.
 
 import json
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple, Self, final
 
 from zerostate.stack.derived.database import Database
@@ -121,38 +121,32 @@ class ErrorTable:
                 "insert or ignore into error_ids select distinct id, id, 0 from errors"
             )
 
-    def add_successors(self, renamed: Iterable[tuple[Sequence[str], str]]) -> None:
-        """Record the former ids of occurrences, newest first, with their current id.
+    def predating_upgrade(self, slot: int) -> list[Occurrences]:
+        """Return the occurrences in a slot of the groups that `start_revision` has listed."""
+        rows = self._database.rows(
+            f"select errors.{_COLUMNS} from errors join error_ids"  # noqa: S608  # constants
+            " on error_ids.id = errors.id and former = errors.id where period = ?",
+            slot,
+        )
+        return list(map(Occurrences._make, rows))
 
-        The newest former group that existed passes on its history and its state. The other
-        ids only serve links, and their ``inherits_state`` is null.
-        """
-        for former_ids, key in renamed:
-            self._database.write(
-                "insert or ignore into error_ids values (?, ?, null)",
-                [(former, key) for former in former_ids],
-            )
-            if predecessor := next(filter(self._predates_upgrade, former_ids), None):
-                self._pass_on(predecessor, key)
-
-    def _predates_upgrade(self, group_id: str) -> bool:
-        statement = "select 1 from error_ids where former = ?1 and id = ?1"
-        return bool(self._database.rows(statement, group_id))
-
-    def _pass_on(self, former: str, key: str) -> None:
-        if self._database.rows(
-            "update error_ids set inherits_state = 1"
-            " where former = ? and id = ? and inherits_state is null returning id",
-            former,
-            key,
-        ):
-            self._database.rows(
-                f"insert into errors(period, {_COLUMNS})"  # noqa: S608  # constants
-                " select period, ?2, environment, service, version, first_ns, last_ns"
-                f" from errors where id = ?1 {_OR_EXTEND}",
-                former,
-                key,
-            )
+    def add_successors(
+        self, renamed: Iterable[tuple[str, str]], *, inherits_state: bool
+    ) -> None:
+        """Link former ids to their current ones, and pass on their history, once."""
+        with self._database.transaction():
+            for former, key in renamed:
+                if self._database.rows(
+                    "insert into error_ids values (?1, ?2, ?3) on conflict do update"
+                    " set inherits_state = ?3 where inherits_state is null returning id",
+                    *(former, key, inherits_state),
+                ):
+                    self._database.rows(
+                        f"insert into errors(period, {_COLUMNS})"  # noqa: S608  # constants
+                        " select period, ?2, environment, service, version, first_ns,"
+                        f" last_ns from errors where id = ?1 {_OR_EXTEND}",
+                        *(former, key),
+                    )
 
     def former_ids(self) -> dict[str, list[str]]:
         """Return the ids that the occurrences of each group had under earlier rules."""
@@ -163,29 +157,25 @@ class ErrorTable:
             found[key].append(former)
         return found
 
-    def predecessors(self, group_ids: Iterable[str]) -> dict[str, set[str]]:
-        """Return the former ids of groups, with the own id of one that predates the upgrade."""
+    def heirs(self) -> dict[str, set[str]]:
+        """Return the former ids of the groups that have yet to inherit a state.
+
+        They include the own id of a group that predates the upgrade.
+        """
         found = defaultdict(set)
         for former, key in self._database.rows(
-            "select former, id from error_ids where inherits_state is not null"
-            " and id in (select value from json_each(?))",
-            json.dumps(list(group_ids)),
+            "select former, id from error_ids where (inherits_state or former = id)"
+            " and id in (select id from error_ids where inherits_state)"
         ):
             found[key].add(former)
         return found
 
-    def heirs(self) -> list[tuple[str, str]]:
-        """Return the former and current ids of the groups that have yet to inherit a state."""
-        return self._database.rows(
-            "select former, id from error_ids where inherits_state"
-        )
-
-    def mark_inherited(self, pairs: Iterable[tuple[str, str]]) -> None:
+    def mark_inherited(self, group_ids: Iterable[str]) -> None:
         statement = (
-            "update error_ids set inherits_state = 0 where former = ? and id = ?"
+            "update error_ids set inherits_state = 0 where id = ? and inherits_state"
         )
         with self._database.transaction():
-            self._database.write(statement, pairs)
+            self._database.write(statement, zip(group_ids))
 
     def totals(self, group_ids: Collection[str]) -> dict[str, list[Occurrences]]:
         """Return the occurrences of each group over all slots."""

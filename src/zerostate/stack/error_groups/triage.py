@@ -1,8 +1,7 @@
 """Error groups with their history and their states: open, resolved, ignored or regressed.
 
 The triage store holds only hashes and times. A decision is stored under the id of its
-group, with the hashes of some occurrences. These do not depend on the grouping rules,
-so the decision follows its occurrences to another id.
+group, with the hashes of some occurrences, by which `migration` follows it to another id.
 """
 
 import asyncio
@@ -10,6 +9,7 @@ import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from operator import attrgetter
 from typing import Final, NamedTuple, cast, final
 
@@ -20,6 +20,7 @@ from zerostate.stack.derived.consumer import Consumer
 from zerostate.stack.derived.late_data import has_late_data
 from zerostate.stack.error_groups.groups import Grouping, error_groups
 from zerostate.stack.error_groups.history import ErrorHistory
+from zerostate.stack.error_groups.migration import adopt_states, inherit_states
 from zerostate.stack.error_groups.regressions import is_outdated
 from zerostate.stack.error_groups.schemas import (
     EnvironmentHistory,
@@ -39,7 +40,6 @@ STATES: Final = ("open", "resolved", "ignored")
 
 _DECISIONS: Final = "errors"
 
-_MOST_VISIBLE_LAST: Final = ("ignored", "resolved", "regressed")
 
 _log: Final = logging.getLogger(__name__)
 
@@ -92,32 +92,21 @@ class ErrorTriage:
             grouping.body["lagging"] = True
         if not grouping.hashes:
             return grouping
+        decisions = await self._migrated_decisions(grouping, is_final=is_complete)
         try:
             totals = await asyncio.to_thread(self.history.table.totals, grouping.hashes)
             doubtful = await asyncio.to_thread(self.history.table.after_gaps, totals)
             former = await asyncio.to_thread(self.history.table.former_ids)
         except StoreError:  # The history's own task reports the failure.
             totals, doubtful, former, is_complete = {}, set(), {}, False
-        with suppress(StoreError):  # the next request tries again
-            await self._inherit_states()
-        decisions = dict(self.decisions())
-        predecessors = defaultdict(set)
-        for cause in failures.causes:
-            ids = cause.former_ids or (cause.group_id,)
-            decided = (each for each in ids if each in decisions)
-            predecessors[cause.group_id].add(next(decided, ids[0]))
-        _adopt(decisions, grouping, predecessors)
         resolved = _times_ns(decisions, "resolved", totals)
         regressed = await self._regressions(resolved, waits=waits)
         _mark_regressed(decisions, resolved, regressed)
-        if decisions != self.decisions() and not self._store.is_read_only:
-
-            def change(entries: Section) -> None:
-                _adopt(entries, grouping, predecessors)
-                _mark_regressed(entries, resolved, regressed)
-
+        if regressed and not self._store.is_read_only:
             try:
-                await self._store.update(_DECISIONS, change)
+                await self._store.update(
+                    _DECISIONS, lambda each: _mark_regressed(each, resolved, regressed)
+                )
             except StoreUnavailableError as error:
                 _log.warning("%s", error)  # the next request tries again
         groups = [
@@ -136,24 +125,35 @@ class ErrorTriage:
                 group["formerIds"] = former[group["id"]]
         return grouping._replace(body=grouping.body | {"groups": groups})
 
+    async def _migrated_decisions(
+        self, grouping: Grouping, *, is_final: bool
+    ) -> Section:
+        """Return the decisions by current id, and store them if the history has caught up."""
+        with suppress(StoreError):  # the next request tries again
+            if is_final and not self._store.is_read_only:
+                await self._inherit_states()
+                await self._adopt_states(grouping)
+        decisions = dict(self.decisions())
+        with suppress(StoreError):
+            inherit_states(decisions, await asyncio.to_thread(self.history.table.heirs))
+        adopt_states(decisions, grouping.hashes)
+        return decisions
+
     async def _inherit_states(self) -> None:
-        """Copy the states of former groups to their successors, once."""
-        pairs = await asyncio.to_thread(self.history.table.heirs)
-        if not pairs or self._store.is_read_only:
-            return
+        """Copy the states of former groups to their successors. `history` must have caught up."""
+        heirs = await asyncio.to_thread(self.history.table.heirs)
+        if heirs and not self._store.is_read_only:
+            await self._store.update(_DECISIONS, partial(inherit_states, heirs=heirs))
+            await asyncio.to_thread(self.history.table.mark_inherited, heirs)
 
-        predecessors = await asyncio.to_thread(
-            self.history.table.predecessors, {key for _, key in pairs}
-        )
-
+    async def _adopt_states(self, grouping: Grouping) -> None:
         def change(entries: Section) -> None:
-            for key, ids in predecessors.items():
-                is_first = all((former, key) in pairs for former in ids - {key})
-                _inherit(entries, key, ids, is_first=is_first)
-            _retire(entries, {former for former, _ in pairs})
+            adopt_states(entries, grouping.hashes)
 
-        await self._store.update(_DECISIONS, change)
-        await asyncio.to_thread(self.history.table.mark_inherited, pairs)
+        if moved := adopt_states(dict(self.decisions()), grouping.hashes):
+            table = self.history.table
+            await asyncio.to_thread(table.add_successors, moved, inherits_state=False)
+            await self._store.update(_DECISIONS, change)
 
     async def history_of(
         self, group_id: str, *, waits: bool = True
@@ -295,60 +295,6 @@ def find_group(
         else f"no error group {prefix[:40]!r} in this time range; check the id, or "
         "widen the range"
     )
-
-
-def _inherit(entries: Section, key: str, ids: set[str], *, is_first: bool) -> None:
-    """Give a group the most visible state of the groups `ids`, which it replaces.
-
-    These become known one by one, so an inherited state is revised, but a decision is not.
-    """
-    if own := entries.get(key):
-        sources = filter(None, map(entries.get, ids if is_first else ids - {key}))
-        if (own.state, own.at_ns) not in {(e.state, e.at_ns) for e in sources}:
-            return
-    elif not is_first:
-        return
-    if ids <= entries.keys():
-        inherited = max(
-            (entries[each] for each in ids),
-            key=lambda entry: (_MOST_VISIBLE_LAST.index(entry.state), entry.at_ns),
-        )
-        # After a split, the hashes may be those of a sibling, which would adopt the entry.
-        entries[key] = replace(inherited, hashes=own.hashes if own else ())
-    else:
-        entries.pop(key, None)
-
-
-def _retire(entries: Section, ids: set[str]) -> None:
-    """Retain entries for other successors, but keep `_adopt` from undoing a reopening."""
-    for key in ids & entries.keys():
-        entries[key] = replace(entries[key], hashes=())
-
-
-def _adopt(
-    entries: Section, grouping: Grouping, predecessors: Mapping[str, set[str]]
-) -> None:
-    """Move the entries of former groups to the groups that now have their occurrences."""
-    former = {
-        content_hash: key
-        for key, entry in entries.items()
-        if key not in grouping.hashes
-        for content_hash in entry.hashes
-    }
-    adopted, renamed = set(), set()
-    for key, hashes in grouping.hashes.items():
-        source = next((former[each] for each in hashes if each in former), None)
-        if source is None or key in entries:
-            continue
-        if source in predecessors[key]:
-            _inherit(entries, key, predecessors[key], is_first=True)
-            renamed |= predecessors[key] - {key}
-        else:
-            entries[key] = entries[source]
-            adopted.add(source)
-    _retire(entries, renamed)
-    for key in adopted:
-        del entries[key]
 
 
 def _times_ns(

@@ -3,14 +3,12 @@
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from enum import IntEnum, auto
 from itertools import zip_longest
 from sys import getsizeof
 from typing import Final, NamedTuple
 
 from zerostate._base.caches import memoise
 from zerostate.trace_analysis.error_groups.stack_traces import (
-    ELIXIR_FRAME,
     MAX_LINE_CHARS,
     Frame,
     Thrown,
@@ -28,7 +26,7 @@ _PACKAGE_FRAMES: Final = 2
 """The first frame of a package is often a function that all its callers share."""
 
 _CACHE_BYTES: Final = 2 * 10**6
-"""A diagnosis, its group and its former groups all read the same stack trace."""
+"""A diagnosis and its group both read the same stack trace."""
 
 _MAX_VARIABLES: Final = 8
 
@@ -60,13 +58,15 @@ BLANK_LINES: Final = r"[ \t\r\n]*\n"
 
 _BEFORE_TEXT: Final = re.compile(rf"{BLANK_LINES}(?=[ \t\r]*[^ \t\r\n])")
 
-_RELEASED_FILE: Final = re.compile(
+# The web UI has a copy of the next two patterns, which a test compares.
+LIBRARY_FILE: Final = re.compile(
     r"/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg/mod|go/src"
     r"|lib(?:64)?/(?:python|ruby)[\d.t]*|Python\d*/Lib)/|^(?:node:|internal/.*\.js$|<)"
     r"|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)/.*\.(?:go|s)$"
     r"|^[A-Za-z]:.*/Lib/.*\.py$"
+    r"|/\.?cargo/(?:registry|git)/|^/rustc/|/rustlib/src/"
 )
-_RELEASED_FUNCTION: Final = re.compile(
+LIBRARY_FUNCTION: Final = re.compile(
     r"^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka"
     r"|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)"
     r"|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients"
@@ -75,24 +75,11 @@ _RELEASED_FUNCTION: Final = re.compile(
     r"|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:/debug)?|net/http)\."
     r"|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$"
     r"|_\$\$_|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#"
-)
-"""With `_RELEASED_FILE`, the libraries of release 0.6.0, on which former group ids depend."""
-
-_FUNCTION_OF_0_7: Final = re.compile(
-    _RELEASED_FUNCTION.pattern
-    + r"|^io\.(?:micronaut|smallrye)\.|\$quarkus\w*invoker\$"
-    + r"|(?:_Subclass|_ClientProxy|\$Intercepted)[.$]|\.\$[\w$]+\$Definition[.$]"
-)
-
-# The web UI has a copy of the next two patterns, which a test compares.
-LIBRARY_FILE: Final = re.compile(
-    _RELEASED_FILE.pattern + r"|/\.?cargo/(?:registry|git)/|^/rustc/|/rustlib/src/"
-)
-LIBRARY_FUNCTION: Final = re.compile(
-    _FUNCTION_OF_0_7.pattern
-    + r"|^(?:0x[0-9a-f]+|\d+)\.\w+$"  # a lambda of the JVM, whose name ends with an address
-    + r"|^(?::|(?:Phoenix|Plug|Bandit|ThousandIsland|Ecto|DBConnection|Postgrex|Oban|Enum|Stream|Map|Keyword|Access"
-    + r"|Kernel|Task|GenServer)\.).*/\d+$"  # Elixir
+    r"|^io\.(?:micronaut|smallrye)\.|\$quarkus\w*invoker\$"
+    r"|(?:_Subclass|_ClientProxy|\$Intercepted)[.$]|\.\$[\w$]+\$Definition[.$]"
+    r"|^(?:0x[0-9a-f]+|\d+)\.\w+$"  # a lambda of the JVM, whose name ends with an address
+    r"|^(?::|(?:Phoenix|Plug|Bandit|ThousandIsland|Ecto|DBConnection|Postgrex|Oban|Enum|Stream|Map|Keyword|Access"
+    r"|Kernel|Task|GenServer)\.).*/\d+$"  # Elixir
 )
 
 _NO_SOURCE: Final = ("Unknown Source", "Native Method")
@@ -162,14 +149,6 @@ _SOCKET_ERROR: Final = re.compile(
     r"(?i)refused|timed? ?out|reset|unreachable|broken pipe|no route|gaierror|socket"
     r"|unknownhost|ENOTFOUND"
 )
-
-
-class Rules(IntEnum):
-    """A version of the rules that read a stack trace. Former group ids depend on the old ones."""
-
-    RELEASE_0_6 = auto()
-    RELEASE_0_7 = auto()
-    CURRENT = auto()
 
 
 class RootCause(NamedTuple):
@@ -292,33 +271,17 @@ def _constant_parts(message: str) -> tuple[list[str], bool]:
     return parts, len(line) > MAX_LINE_CHARS
 
 
-def root_cause(
-    kind: str, message: str, stacktrace: str, *, rules: Rules = Rules.CURRENT
-) -> RootCause:
-    """Return the root cause of an exception, given its type, message and stack trace."""
-    return _root_cause(kind, message, stacktrace, rules)
-
-
 def _size_bytes(value: object) -> int:
     # A result has only a few frames, and other parts of its stack trace.
     return 2 * getsizeof(value) if isinstance(value, str) else MAX_LINE_CHARS
 
 
 @memoise(_CACHE_BYTES, _size_bytes)
-def _root_cause(
-    kind: str,
-    message: str,
-    stacktrace: str,
-    rules: Rules,
-) -> RootCause:
-    is_after_blank = rules > Rules.RELEASE_0_6 and skip_blank_lines(message) != message
-    if is_after_blank:
-        message = skip_blank_lines(message)
-    chain = (
-        []
-        if rules < Rules.CURRENT and ELIXIR_FRAME.search(stacktrace)
-        else parse_stack_trace(stacktrace)
-    )
+def root_cause(kind: str, message: str, stacktrace: str) -> RootCause:
+    """Return the root cause of an exception, given its type, message and stack trace."""
+    is_after_blank = skip_blank_lines(message) != message
+    message = skip_blank_lines(message)
+    chain = parse_stack_trace(stacktrace)
     # Node.js records the numeric code of a DOMException as its type, and Celery logs a wrapper.
     is_placeholder = _is_code(kind) or kind.endswith("ExceptionWithTraceback")
     if (
@@ -333,7 +296,7 @@ def _root_cause(
     wrappers = tuple(thrown.header for thrown in chain[1:])
     root = RootCause(kind, message, [], (), is_located=False, wrappers=wrappers)
     for thrown in chain:
-        candidates = _application_frames(thrown.frames, rules)
+        candidates = _application_frames(thrown.frames)
         if _OVERFLOW.search(kind) or _OVERFLOW.match(message):
             candidates = _cycle(candidates) or candidates
         if candidates:
@@ -377,15 +340,16 @@ def _package_entries(frames: dict[str, Frame]) -> Iterator[str]:
             yield name
 
 
-def _application_frames(
-    frames: list[Frame], rules: Rules = Rules.CURRENT
-) -> list[Frame]:
-    if rules is Rules.RELEASE_0_6:
-        return list(_frames_outside(frames, _RELEASED_FILE, _RELEASED_FUNCTION))
-    functions = _FUNCTION_OF_0_7
-    if rules is Rules.CURRENT:
-        frames, functions = _without_native_ruby(frames), LIBRARY_FUNCTION
-    own = list(_frames_outside(frames, LIBRARY_FILE, functions))
+def _application_frames(frames: list[Frame]) -> list[Frame]:
+    own = []
+    for frame in _without_native_ruby(frames):
+        path = frame.path.replace("\\", "/")
+        if not (
+            LIBRARY_FILE.search(path)
+            or LIBRARY_FUNCTION.search(frame.function)
+            or frame.function in _COMPREHENSIONS
+        ):
+            own.append(frame._replace(path=path))
     # In a build without debug information, no frame has a source.
     return [frame for frame in own if frame.path not in _NO_SOURCE] or own
 
@@ -406,19 +370,6 @@ def _without_native_ruby(frames: list[Frame]) -> list[Frame]:
             and not _RUBY_BLOCK.match(frame.function)
         )
     ]
-
-
-def _frames_outside(
-    frames: list[Frame], files: re.Pattern[str], functions: re.Pattern[str]
-) -> Iterator[Frame]:
-    for frame in frames:
-        path = frame.path.replace("\\", "/")
-        if not (
-            files.search(path)
-            or functions.search(frame.function)
-            or frame.function in _COMPREHENSIONS
-        ):
-            yield frame._replace(path=path)
 
 
 def _cycle(frames: list[Frame]) -> list[Frame]:

@@ -50,7 +50,7 @@ _JVM_FRAME: Final = re.compile(r"\s+at ([^\s(]+)\(([^():]*)(?::(\d+))?\)(?: ~?\[
 _V8_FRAME: Final = re.compile(
     r"\s+at (?:async )?(?:([^(]+) \()?(.+?):(\d+):(\d+)\)?(?: \{|,)?$"
 )
-BROWSER_FRAME: Final = re.compile(
+_BROWSER_FRAME: Final = re.compile(
     r"^([^@:\n]*)@([a-z-]+:\S+):(\d+):(\d+)$", re.MULTILINE
 )
 """A frame of Firefox or Safari. Native and evaluated code has no URL, and is skipped."""
@@ -60,7 +60,7 @@ _DOTNET_FRAME: Final = re.compile(
     r"\s+at ([^(]+)\(.*?\)(?: in (.+):line (\d+))?(?:<---)?$"
 )
 _DOTNET_MEMBER: Final = re.compile(r"---> \([^()]*\d\)")
-TRANSLATED_FRAME: Final = re.compile(
+_TRANSLATED_FRAME: Final = re.compile(
     r"^   (?!at )(?:[^\W\d]+:? ){1,3}([^\s(.]+\.[^\s(]+\([^()\n]*\))(.*)", re.MULTILINE
 )
 """A frame of .NET in another language than English, such as ``bei Shop.Pay()``."""
@@ -81,7 +81,7 @@ _PHP_HEADER: Final = re.compile(r"(?:.*?Uncaught |Next )?(.*) in (\S+):(\d+)$")
 _PHP_FRAME: Final = re.compile(
     r"#\d+ (?:(.+?)\((\d+)\)|\[internal function\]): ([^(]+)"
 )
-ELIXIR_FRAME: Final = re.compile(
+_ELIXIR_FRAME: Final = re.compile(
     r"^ {4}(?:\(\w+(?: [^\s)]+)?\) )?([^\s:]+\.(?:exs?|h?eex|erl))(?::(\d+))?: "
     r"(?:anonymous fn/\d+ in )?([^\s(]+)",
     re.MULTILINE,
@@ -103,12 +103,12 @@ def parse_stack_trace(text: str) -> list[Thrown]:
         (_GO_LOCATION, _go),
         (_PHP_LINE, _php),
         (_RUBY_FRAME, _ruby),
-        (ELIXIR_FRAME, _elixir),
+        (_ELIXIR_FRAME, _elixir),
     )
     # A message may quote another runtime's stack trace. Only Python prints messages last.
     if lines and lines[0].endswith("Traceback (most recent call last):"):
         return _python(lines)
-    if any(map(TRANSLATED_FRAME.match, lines)):
+    if any(map(_TRANSLATED_FRAME.match, lines)):
         lines = [_in_english(line) for line in lines]
     for line in reversed(lines):
         for pattern, parse in formats:
@@ -121,7 +121,7 @@ def _in_english(line: str) -> str:
     """Translate a line of .NET, whose indentation is the same in every language."""
     if line.startswith("   --- "):
         return "   --- End of inner exception stack trace ---"
-    if (frame := TRANSLATED_FRAME.match(line)) is None:
+    if (frame := _TRANSLATED_FRAME.match(line)) is None:
         return line
     if location := _TRANSLATED_LOCATION.search(frame[2]):
         return f"   at {frame[1]} in {location[1]}:line {location[2]}"
@@ -239,7 +239,7 @@ def _at_frame(line: str) -> Frame | None:
 def _browser(lines: list[str]) -> list[Thrown]:
     """Firefox and Safari print only frames. Their functions are named as in V8."""
     frames = []
-    for match in filter(None, map(BROWSER_FRAME.match, lines)):
+    for match in filter(None, map(_BROWSER_FRAME.match, lines)):
         # Firefox adds the enclosing functions, and the cause of an asynchronous call.
         name = re.split(r"[*/]", match[1])[-1].strip().removeprefix("async ")
         if name.endswith("<") or name in ("global code", "module code"):
@@ -295,6 +295,6 @@ def _ruby(lines: list[str]) -> list[Thrown]:
 
 def _elixir(lines: list[str]) -> list[Thrown]:
     """Elixir prints the innermost frame first, and has no chains of causes."""
-    matches = filter(None, map(ELIXIR_FRAME.match, lines))
+    matches = filter(None, map(_ELIXIR_FRAME.match, lines))
     frames = [Frame(each[1], each[3], _number(each[2])) for each in matches]
     return [Thrown(frames=frames)]

@@ -1,17 +1,10 @@
-"""One group per cause and one cause per group, and the split of a former group."""
-
-import asyncio
-from contextlib import contextmanager
+"""One group per cause and one cause per group."""
 
 import pytest
 
-from kit.stack.notifier import notifier
 from kit.stack.recording import MYSQL, Recording, http
-from kit.stack.spans import batch, of_service, span
 from unit.stack.error_groups.test_error_causes import groups_of, request
 from unit.stack.error_groups.test_triage import exception, with_stack
-from zerostate.stack.error_groups import history, signature
-from zerostate.stack.error_groups.group_ids import released_ids
 from zerostate.stack.error_groups.origin import ErrorDiagnoser
 from zerostate.stack.otlp import SpanKind
 
@@ -56,7 +49,7 @@ SPLITS = {
         for text in ("Cache: a:6379", "Cache: b:6379", "Mail: a:25")
     ],
 }
-"""Two occurrences of one bug, and another bug that release 0.5.0 put in the same group."""
+"""Two occurrences of one bug, and another bug with the same innermost frames."""
 
 
 @pytest.mark.parametrize("errors", SPLITS.values(), ids=SPLITS)
@@ -66,7 +59,6 @@ def test_two_bugs_with_the_same_innermost_frames_are_two_groups(with_stack, erro
             await stack.fail(*error)
         first, second = await stack.groups()
         assert (first["count"], second["count"]) == (2, 1)
-        assert first["formerIds"] == second["formerIds"]
 
     with_stack(scenario)
 
@@ -157,52 +149,3 @@ def test_rejection_that_is_passed_on_makes_no_group(with_stack, status, count):
         assert len(await groups_in(stack, spans)) == count
 
     with_stack(scenario)
-
-
-@contextmanager
-def released_rules():
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(
-            signature, "identity", lambda *error: (released_ids(*error)[0], False)
-        )
-        patch.setattr(history, "_REVISION", 2)
-        yield
-
-
-def test_groups_of_a_split_inherit_the_state_and_are_then_independent(with_stack):
-    async def scenario(stack):
-        with released_rules():
-            stack.restart()
-            for message in ("late", "empty"):
-                await stack.fail("Error", message, NODE)
-            await stack.decide("Error", "ignored")
-        stack.restart()
-        assert [each["status"] for each in await stack.groups()] == ["ignored"] * 2
-        await stack.decide("empty", "open")
-        start_ns = stack.clock.wall_ns()
-        await stack.fail("Error", "empty", NODE)
-        assert await stack.statuses(start=start_ns) == {"Error": "open"}
-
-    with_stack(scenario)
-
-
-def test_groups_of_a_split_are_not_notified_again(tmp_path):
-    async def fail(stack, number, message):
-        stack.restart()
-        await stack.tick()
-        events = exception("Error", message, NODE)
-        start_ms = stack.clock.now_s * 1000 + 1
-        failed = span(number, 1, start_ms=start_ms, error=True, events=events)
-        await stack.store.write(batch(of_service("shop", failed)))
-        for _ in range(2):
-            await stack.tick(60)
-        assert len(stack.alerts()) == 1
-
-    async def run():
-        async with notifier(tmp_path) as stack:
-            with released_rules():
-                await fail(stack, 1, "late")
-                await fail(stack, 2, "empty")
-            await fail(stack, 3, "empty")
-
-    asyncio.run(run())

@@ -40,7 +40,6 @@ def test_peer_without_spans_is_named_and_inherits_its_unnamed_group(kind):
     assert named.origin["service"] == "laptop"
     assert "laptop" in named.title
     assert "lost laptop" in named.origin["message"]
-    assert named.former_ids[0] == unnamed.group_id
     assert named.content_hash == unnamed.content_hash
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zerostate.trace_analysis.error_groups.fingerprint import Rules, root_cause
+from zerostate.trace_analysis.error_groups.fingerprint import root_cause
 
 _RUBY_FRAMES = [
     ("order.rb:12", "total", "Order#total"),
@@ -48,9 +48,3 @@ def test_elixir_error_has_the_frames_of_the_application():
         ("Shop.Pay.charge/1", 12),
         ("ShopWeb.PayController.create/2", 6),
     ]
-
-
-def test_released_rules_do_not_read_elixir():
-    assert not root_cause(
-        "Elixir.KeyError", "", _ELIXIR, rules=Rules.RELEASE_0_7
-    ).frames
