@@ -16,11 +16,11 @@ from starlette.applications import Starlette
 from architecture.repository import ROOT
 from kit.processes.requirements import require
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import MemoryStore
 from zerostate.stack.traceql import parse
 from zerostate.telemetry.log_lines import JsonLineFormatter
 from zerostate.testing import FakeClock, SpanRecorder

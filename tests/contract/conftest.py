@@ -8,9 +8,10 @@ from math import inf
 
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from zerostate.stack.config.store_address import StoreAddress
-from zerostate.stack.store import DurableStore, MemoryStore
+from zerostate.stack.store import DurableStore
 
 
 @pytest.fixture(params=["libp2p", "memory"])

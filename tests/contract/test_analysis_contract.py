@@ -10,7 +10,6 @@ from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS
 from zerostate.stack.store.capabilities.analysis import SpanRange, sample_rank
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.parser import condition_of
 
 _END_NS = T0_NS + 3600 * 10**9
@@ -62,7 +61,7 @@ def test_shapes_distinguish_the_error_classes_of_programs(query_store):
 
     table, _ = query_store(
         [batch(of_service("alice", *spans))],
-        lambda reader: adapt_reader(reader).analysis.failed_traces(failed, 100, 30),
+        lambda reader: reader.analysis.failed_traces(failed, 100, 30),
     )
 
     assert _partition(table, "by_frames") == [[1, 2], [3]]
@@ -81,7 +80,7 @@ def test_failed_traces_have_users_and_distinguish_constraints(query_store):
 
     table, _ = query_store(
         [batch(of_service("shop", *spans))],
-        lambda reader: adapt_reader(reader).analysis.failed_traces(failed, 100, 30),
+        lambda reader: reader.analysis.failed_traces(failed, 100, 30),
     )
 
     assert _partition(table, "by_message") == [[1, 2], [3], [4, 5]]
@@ -95,7 +94,7 @@ def test_shapes_skip_leading_blank_lines(query_store):
 
     table, _ = query_store(
         [batch(of_service("shop", *spans))],
-        lambda reader: adapt_reader(reader).analysis.failed_traces(failed, 100, 30),
+        lambda reader: reader.analysis.failed_traces(failed, 100, 30),
     )
 
     assert _partition(table, "by_message") == [[1, 2], [3]]
@@ -121,7 +120,7 @@ def test_shapes_ignore_only_the_variable_parts_of_failures(query_store):
     failed = SpanRange(condition_of("status = error"), T0_NS, _END_NS)
 
     async def query(reader):
-        analysis = adapt_reader(reader).analysis
+        analysis = reader.analysis
         return [await analysis.failed_traces(failed, n, 30) for n in (100, 2)]
 
     (table, is_truncated), newest = query_store(
@@ -161,7 +160,7 @@ def test_only_a_range_with_many_spans_is_read_in_windows(
 
     found, is_truncated = query_store(
         [batch(of_service("shop", *spans))],
-        lambda reader: adapt_reader(reader).analysis.failed_traces(failed, 100, 30),
+        lambda reader: reader.analysis.failed_traces(failed, 100, 30),
     )
 
     assert found["trace_id"].to_pylist() == [trace_id(n) for n in reversed(minutes)]
@@ -179,7 +178,7 @@ def test_split_weighs_sampled_spans_and_counts_copies_once(query_store):
     spans = SpanRange(None, T0_NS, _END_NS)
 
     async def query(reader):
-        analysis = adapt_reader(reader).analysis
+        analysis = reader.analysis
         ids = await analysis.newest_traces(spans, 3)
         return (
             await analysis.split(spans, condition_of('name = "a"')),
@@ -202,7 +201,7 @@ def test_sample_has_the_traces_of_lowest_rank_in_the_range(query_store):
 
     async def samples(reader):
         return [
-            await adapt_reader(reader).analysis.sampled_traces(
+            await reader.analysis.sampled_traces(
                 SpanRange(None, T0_NS + first * 10**6, T0_NS + last * 10**6), limit
             )
             for first, last, limit in cases
@@ -236,9 +235,7 @@ def test_titles_have_route_of_backend_and_status_of_root(query_store):
         of_service("worker", span(4, 2, "mail", parent=1, kind=SpanKind.CONSUMER)),
     )
     ids = list(map(trace_id, (1, 2, 3, 4)))
-    assert query_store(
-        [spans], lambda reader: adapt_reader(reader).analysis.titles(ids)
-    ) == {
+    assert query_store([spans], lambda reader: reader.analysis.titles(ids)) == {
         ids[0]: ("GET /b/{id}", "api", "200", False, "request"),
         ids[1]: ("GET /b/7", "", "502", True, "request"),
         ids[2]: ("b", "api", "", True, "request"),
@@ -254,7 +251,7 @@ def test_titles_have_operation_and_outcome_of_request(query_store, other_spans):
 
     titles = query_store(
         [batch(others, *request_outcomes.traces())],
-        lambda reader: adapt_reader(reader).analysis.titles(list(expected)),
+        lambda reader: reader.analysis.titles(list(expected)),
     )
 
     assert {key: (each.name, each.failed) for key, each in titles.items()} == expected

@@ -10,11 +10,12 @@ import pytest
 
 from kit.clickhouse.server import CLUSTER
 from kit.clickhouse.stores import create_shards, execute, refresh
+from kit.stack.memory_store import MemoryStore
 from kit.stack.shop import shop_logs, shop_metrics
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, trace_id
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import MemoryStore, MetricsQuery, SeriesQuery, TraceQuery
+from zerostate.stack.store import MetricsQuery, SeriesQuery, TraceQuery
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.erasure import (
     Deletion,

@@ -8,6 +8,7 @@ from math import inf
 import pytest
 
 from kit.stack.incidents import Clock
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS
 from kit.stack.traffic import DATABASE, during, edited, traffic
 from zerostate.stack.comparison.causes import find_causes
@@ -17,8 +18,6 @@ from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.store.capabilities import window_sample
-from zerostate.stack.store.memory import MemoryStore
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql import parse
 from zerostate.stack.triage.store import TriageStore
 
@@ -33,8 +32,8 @@ _TRAFFIC = traffic(
 
 async def _evaluated(reader):
     sources = Sources(
-        samples=adapt_reader(reader).samples,
-        analysis=adapt_reader(reader).analysis,
+        samples=reader.samples,
+        analysis=reader.analysis,
         triage=TriageStore(None),
     )
     finder = IncidentListing(

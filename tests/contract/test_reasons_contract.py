@@ -15,7 +15,6 @@ from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.otlp import Event, ValueMap
 from zerostate.stack.store.capabilities.analysis import SpanRange
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql import parse
 from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.timing import profiles
@@ -30,7 +29,7 @@ def _diagnose(with_store, spans, condition="", logs=b"", metrics=b""):
         await store.write(spans.batch())
         await store.logs.write_protobuf(logs)
         await store.metrics.write_protobuf(metrics)
-        reader, times_ns = adapt_reader(store.reader), (T0_NS, T0_NS + 400 * 10**9)
+        reader, times_ns = store.reader, (T0_NS, T0_NS + 400 * 10**9)
         sources = Sources(
             samples=reader.samples,
             analysis=reader.analysis,

@@ -6,7 +6,6 @@ import pytest
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store.reader_adapter import adapt_reader
 
 pytestmark = pytest.mark.parametrize(
     "with_store",
@@ -49,9 +48,7 @@ def test_store_reads_the_schedules_of_messages(with_store):
 
     async def scenario(store):
         await store.write(spans.batch())
-        return await adapt_reader(store.reader).samples.of_window(
-            T0_NS, T0_NS + 10**10 - 1
-        )
+        return await store.reader.samples.of_window(T0_NS, T0_NS + 10**10 - 1)
 
     rows = with_store(scenario).rows
 

@@ -10,14 +10,14 @@ from math import inf
 import numpy as np
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.server.memory_budget import MEMORY
-from zerostate.stack.store import DurableStore, MemoryStore, StoreBounds
+from zerostate.stack.store import DurableStore, StoreBounds
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities import window_sample
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.trace_analysis.reading.shape import Shape
 from zerostate.units import NS_PER_S
@@ -62,7 +62,7 @@ def _busy():
 def _window(first_s, end_s):
     def read(reader):
         first_ns, end_ns = T0_NS + first_s * NS_PER_S, T0_NS + end_s * NS_PER_S
-        return adapt_reader(reader).samples.of_window(first_ns, end_ns - 1)
+        return reader.samples.of_window(first_ns, end_ns - 1)
 
     return read
 
@@ -221,7 +221,7 @@ def test_reads_pass_the_status_of_every_span(query_store, monkeypatch):
         return Shape(" ".join(str(attributes.get(k)) for k in keys), kind, name, "", "")
 
     async def read(reader):
-        samples = adapt_reader(reader).samples
+        samples = reader.samples
         return [
             await _window(0, 10)(reader),
             await samples.of_range(T0_NS, T0_NS, 2**16),
@@ -394,7 +394,7 @@ async def _counts(samples):
 def test_minute_counts_follow_every_write(backend, tmp_path):
     async def run():
         async with backend[1](tmp_path / "data") as (writer, reader):
-            samples = adapt_reader(reader).samples
+            samples = reader.samples
             assert await _counts(samples) == {}
             await writer.write(_in_minutes(1, 0, 0, 2))
             assert await _counts(samples) == {0: 2, 2: 1}

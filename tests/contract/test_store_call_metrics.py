@@ -6,9 +6,10 @@ from dataclasses import replace
 import pytest
 
 from kit.stack.call_trees import call_trees
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import Durations, MemoryStore, MetricsQuery
+from zerostate.stack.store import Durations, MetricsQuery
 from zerostate.stack.store.aggregates.call_metrics import (
     MAX_EXTERNAL_PEERS,
     OTHER_PEERS,

@@ -12,7 +12,6 @@ from zerostate.stack.api.native.task_network.jobs import JobsApi, RetriedAttempt
 from zerostate.stack.api.native.task_network.task_search import TaskFilter
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import TraceQuery
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.task_network.network import payments
 from zerostate.testing import FakeClock
 
@@ -38,9 +37,7 @@ def _transaction(number, payee, amount, *more, attempt=0, **fields):
 def _totals(query_store, *groups):
     return query_store(
         [batch(*groups)],
-        lambda reader: payments.payment_totals(
-            adapt_reader(reader).analysis, T0_NS, _END_NS
-        ),
+        lambda reader: payments.payment_totals(reader.analysis, T0_NS, _END_NS),
     )
 
 
@@ -126,7 +123,7 @@ _TASKS = peer(
 def _pages(query_store, limit=10, **params):
     async def read(reader):
         pages, query = [], TraceQuery(operation="task.run", limit=limit)
-        reader, clock = adapt_reader(reader), FakeClock()
+        reader, clock = reader, FakeClock()
         retried = RetriedAttempts(JobsApi(reader, clock, RunningSpans(clock)))
         while not pages or query.after:
             matches = await task_search.find_finished(

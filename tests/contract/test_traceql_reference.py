@@ -8,10 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.errors import QuerySyntaxError
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.store import MemoryStore, SeriesQuery, TraceQuery
+from zerostate.stack.store import SeriesQuery, TraceQuery
 from zerostate.stack.store.clickhouse.stringify import attribute_text
 from zerostate.stack.store.queries import comparison
 from zerostate.stack.traceql import parse

@@ -8,13 +8,14 @@ import pytest
 from starlette.applications import Starlette
 
 from kit.stack.incidents import Clock, analyses_of
+from kit.stack.memory_store import MemoryStore
 from kit.stack.mixed_senders import mixed_traces
 from kit.stack.recording import Recording, http
 from kit.stack.response_schemas import checked_client
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.store import DurableStore, MemoryStore, SeriesQuery, TraceQuery
+from zerostate.stack.store import DurableStore, SeriesQuery, TraceQuery
 from zerostate.stack.store.context.omissions import collect_omissions
 from zerostate.stack.store.queries import span_classes, trace_reach, work_candidates
 from zerostate.stack.traceql import parse

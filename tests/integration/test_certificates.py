@@ -11,6 +11,7 @@ import pytest
 from starlette.responses import PlainTextResponse
 
 from kit.export.certificates import make_certificates
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import batch, of_service, span
 from kit.stack.virtual_time import run_jumping
 from zerostate.stack.access.certificates import Certificates
@@ -19,7 +20,6 @@ from zerostate.stack.collector import GrpcReceiver, Ingest, Ledger
 from zerostate.stack.server.acceptor import HANDSHAKE_TIMEOUT_S
 from zerostate.stack.server.http_server import WebServer
 from zerostate.stack.server.sockets import listen, port_of
-from zerostate.stack.store import MemoryStore
 from zerostate.testing import FakeClock
 
 _EXPORT = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"

@@ -22,13 +22,13 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceResponse,
 )
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import batch, of_service, span
 from kit.stack.stores import with_store
 from zerostate.stack.collector import GrpcReceiver, Ingest, Ledger, otlp_http_app
 from zerostate.stack.collector.http_body import MAX_DECODED_BYTES
 from zerostate.stack.collector.read_limiter import ReadLimiter
 from zerostate.stack.server.memory_budget import Pool
-from zerostate.stack.store import MemoryStore
 from zerostate.stack.store.writing import group_commit
 
 _EXPORT = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"

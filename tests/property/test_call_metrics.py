@@ -6,9 +6,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kit.stack.call_trees import call_trees
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import of_service, span
 from zerostate.stack.otlp import SpanKind, encode_protobuf
-from zerostate.stack.store import MemoryStore, MetricsQuery
+from zerostate.stack.store import MetricsQuery
 from zerostate.stack.store.aggregates.call_metrics import call_metrics
 from zerostate.stack.store.segments.rollups.service_graph import (
     ServiceGraph,

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.span_strategies import (
     calls,
     crowd,
@@ -17,7 +18,7 @@ from kit.stack.span_strategies import (
 )
 from kit.stack.spans import of_service, span
 from zerostate.stack.otlp import SpanKind, encode_protobuf
-from zerostate.stack.store import MemoryStore, MetricsQuery, Operation, TraceQuery
+from zerostate.stack.store import MetricsQuery, Operation, TraceQuery
 from zerostate.stack.store.queries import links_and_dependencies
 from zerostate.stack.store.queries.search import Search
 from zerostate.stack.store.queries.span_search import find_spans

@@ -7,10 +7,10 @@ from pathlib import Path
 import yaml
 
 from kit.export.receiver import Receiver
+from kit.stack.memory_store import MemoryStore
 from kit.stack.metrics import metric_request, point
 from zerostate.stack.otlp.metric_points import decode_points
 from zerostate.stack.pipelines import Pipelines, parse_configuration
-from zerostate.stack.store import MemoryStore
 
 GUIDE = Path(__file__).parents[3] / "docs/operate/pipelines.md"
 

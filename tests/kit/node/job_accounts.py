@@ -7,11 +7,11 @@ from contextlib import closing
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from zerostate.clock import SystemClock
 from zerostate.evidence.channel import decode_state
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.running import RunningIntake, RunningSpans
-from zerostate.stack.store import MemoryStore
 from zerostate.verification.related_traces import StoredTaskTraces, verify_task_traces
 from zerostate.verification.task_split import split_tasks
 from zerostate.verification.traces import parse_trace

@@ -5,11 +5,11 @@ import asyncio
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import batch, of_service, span
 from zerostate.cli.tree import tree_rows
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import MemoryStore
 from zerostate.verification.traces import parse_trace
 
 SHARED = 2

@@ -54,7 +54,6 @@ from zerostate.stack.store import Reader
 from zerostate.stack.store.context.omissions import collect_omissions
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.stack.store.logged_exceptions import TRUNCATED
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.store.writing.failure_log import FailureLog
 from zerostate.units import NS_PER_S
 
@@ -136,7 +135,7 @@ class Alerting:
         self._is_first = True
         self._resumed_ns = dict(self.state_store.checked_ns)
         self._first_checks_ns: dict[str, int] = {}
-        self._reader = without_example(adapt_reader(reader))
+        self._reader = without_example(reader)
         self._running = RunningSpans(clock) if running is None else running
         self._started_ns = self._clock.wall_ns()
         self._last_ns: dict[Group, int] = {}

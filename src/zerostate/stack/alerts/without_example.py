@@ -4,8 +4,9 @@ from dataclasses import replace
 from typing import Final, cast, final
 
 from zerostate.stack.store import SeriesQuery
+from zerostate.stack.store.contract import Reader
+from zerostate.stack.store.forwarding import ForwardingReader
 from zerostate.stack.store.model.records import SeriesPage
-from zerostate.stack.store.reader_adapter import ForwardingReader, FullReader
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import (
     Binary,
@@ -27,8 +28,8 @@ _REAL_SPANS: Final = cast(
 )
 
 
-def without_example(reader: FullReader) -> FullReader:
-    return cast("FullReader", _WithoutExample(reader))
+def without_example(reader: Reader) -> Reader:
+    return cast("Reader", _WithoutExample(reader))
 
 
 @final

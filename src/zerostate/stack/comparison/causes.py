@@ -20,7 +20,6 @@ from zerostate.stack.store.capabilities.analysis import SpanRange, TraceSize
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.model.attribute_text import attribute_text
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Filter, is_span_level
 from zerostate.trace_analysis.incidents.attribution import (
     Attribution,
@@ -78,7 +77,7 @@ async def find_causes(
     causes = list(map(_json, worse))
     if not _is_certain(worse):
         return Causes(causes, await asyncio.to_thread(_improvement, now, before, pairs))
-    evidence = EvidenceReader(adapt_reader(reader).analysis, *stores)
+    evidence = EvidenceReader(reader.analysis, *stores)
     with suppress(StoreUnavailableError, QueryDeadlineError):
         reasons = await _reasons(evidence, worse[0], sets)
         if named := cause_shown_by(reasons, worse[0]):
@@ -117,7 +116,7 @@ async def _samples(reader: Reader, sets: tuple[SpanSet, SpanSet]) -> list[Spans]
     matches = [await _matches(reader, each) for each in sets]
     # One read for both sets, which are usually stored together.
     chosen = await _fitting_traces(reader, *matches)
-    traces = await adapt_reader(reader).samples.of_traces(list(chosen[0] | chosen[1]))
+    traces = await reader.samples.of_traces(list(chosen[0] | chosen[1]))
     return [
         await asyncio.to_thread(
             traces.below, keys_of([key for key in ids if key[0] in own])
@@ -127,7 +126,7 @@ async def _samples(reader: Reader, sets: tuple[SpanSet, SpanSet]) -> list[Spans]
 
 
 async def _whole_traces(reader: Reader, spans: SpanSet) -> Spans:
-    samples = adapt_reader(reader).samples
+    samples = reader.samples
     if spans.sample:
         [chosen] = await _fitting_traces(reader, await _matches(reader, spans))
         return await samples.of_traces(list(chosen))
@@ -141,7 +140,7 @@ async def _matches(reader: Reader, spans: SpanSet) -> list[tuple[bytes, bytes]]:
         return [(each.trace_id, each.span_id) for each in spans.sample]
     if isinstance(query, Filter) and is_span_level(query.condition):
         selected = SpanRange(query.condition, spans.times[0], spans.times[1] - 1)
-        return await adapt_reader(reader).samples.matches(selected, _MAX_MATCHES)
+        return await reader.samples.matches(selected, _MAX_MATCHES)
     page = await reader.find_spans(spans.newest(_MAX_TRACES))
     return [(row.span.trace_id, row.span.span_id) for row in page.spans]
 
@@ -154,7 +153,7 @@ async def _fitting_traces(
         list(dict.fromkeys(key for key, _ in ids))[:_MAX_TRACES] for ids in matches
     ]
     distinct = list({key for own in trace_ids for key in own})
-    sizes = await adapt_reader(reader).analysis.sizes(distinct)
+    sizes = await reader.analysis.sizes(distinct)
     return [within_budget(own, sizes, MAX_SAMPLED_SPANS) for own in trace_ids]
 
 

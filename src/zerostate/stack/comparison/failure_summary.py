@@ -9,7 +9,6 @@ from zerostate.stack.error_groups.origin import ErrorDiagnoser, TraceError
 from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.selection.trace_sample import sample_traces
 from zerostate.stack.store import LogReader, Reader
-from zerostate.stack.store.reader_adapter import adapt_reader
 
 MAX_DIAGNOSED_TRACES: Final = 60
 """Sample size; a trace may cost one log query."""
@@ -42,7 +41,7 @@ async def summarise_failures(
     diagnoser = ErrorDiagnoser(logs, reader)
     groups: defaultdict[tuple[str, bool], list[TraceError]] = defaultdict(list)
     unlogged = await LoggedErrors(logs).unlogged(sample)
-    for trace in await sample_traces(adapt_reader(reader).analysis, sample):
+    for trace in await sample_traces(reader.analysis, sample):
         reads_logs = trace.trace_id not in unlogged
         if cause := await diagnoser.diagnose_loaded(trace, reads_logs=reads_logs):
             groups[cause.origin["service"], bool(cause.caller)].append(cause)

@@ -22,7 +22,6 @@ from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -133,7 +132,7 @@ async def _calls_of(reader: Reader, spans: SpanSet) -> Mapping[Operation, Calls]
         errors[key] += count if status == "error" else 0
     rejected: Counter[Operation] = Counter()
     everything = SpanRange(None, spans.times[0], spans.times[1] - 1)
-    classes = await adapt_reader(reader).analysis.classes(everything, DEFAULT_TIMEOUT_S)
+    classes = await reader.analysis.classes(everything, DEFAULT_TIMEOUT_S)
     declined = await _counts_where(reader, spans, classes.condition(Sign.REJECTION))
     failed, withdrawn, is_estimate = await _hidden_outcomes(reader, spans, classes)
     is_estimate |= not classes.covers(Sign.REJECTION | _HIDDEN)
@@ -190,7 +189,7 @@ async def _hidden_outcomes(
     if (condition := classes.condition(_HIDDEN)) is None:
         return [], [], False
     deciding = SpanRange(condition, spans.times[0], spans.times[1] - 1)
-    listed, is_cut = await adapt_reader(reader).analysis.failed_traces(
+    listed, is_cut = await reader.analysis.failed_traces(
         deciding, MAX_FAILED_TRACES, _CLASSIFICATION_TIMEOUT_S
     )
     stride = math.ceil(len(listed) / _MAX_CLASSIFIED_TRACES) or 1

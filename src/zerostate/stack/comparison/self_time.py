@@ -17,7 +17,6 @@ from zerostate.stack.store.model.outlines import (
     separate_outlines,
 )
 from zerostate.stack.store.model.records import SampledSpan
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Filter, MetricsFunction, is_span_level
 from zerostate.trace_analysis.timing.self_time import self_times_ns
 
@@ -43,7 +42,7 @@ async def sample_self_times_ns(reader: Reader, spans: SpanSet) -> list[int]:
     trace_ids = list(dict.fromkeys(key.trace_id for key in keys))
     if not trace_ids:
         return []
-    sizes = await adapt_reader(reader).analysis.sizes(trace_ids)
+    sizes = await reader.analysis.sizes(trace_ids)
     if chosen := list(within_budget(trace_ids, sizes, _MAX_READ_SPANS)):
         traces = await reader.outlined_traces(chosen)
         outlines = await asyncio.to_thread(_outlines, traces)

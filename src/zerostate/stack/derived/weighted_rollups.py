@@ -14,22 +14,18 @@ from zerostate.stack.store.aggregates.span_metrics import (
     MetricsQuery,
     OperationMetrics,
 )
+from zerostate.stack.store.forwarding import ForwardingReader
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.stack.store.reader_adapter import (
-    ForwardingReader,
-    FullReader,
-    adapt_reader,
-)
 
 
-def with_inferred_weights(reader: Reader, rates: InferredRates) -> FullReader:
+def with_inferred_weights(reader: Reader, rates: InferredRates) -> Reader:
     """Return a reader whose metrics estimate the traffic before any inferred sampling."""
-    return cast("FullReader", _WeightedReader(adapt_reader(reader), rates))
+    return cast("Reader", _WeightedReader(reader, rates))
 
 
 @final
 class _WeightedReader(ForwardingReader):
-    def __init__(self, reader: FullReader, rates: InferredRates) -> None:
+    def __init__(self, reader: Reader, rates: InferredRates) -> None:
         super().__init__(reader)
         self._rates = rates
 

@@ -42,7 +42,6 @@ from zerostate.stack.store import (
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
 from zerostate.stack.store.model.outlines import outlines_of
 from zerostate.stack.store.queries.outlines import OUTLINE_BYTES
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Attribute, Expression, Scope
 from zerostate.trace_analysis.error_groups.fingerprint import (
@@ -161,7 +160,7 @@ class ErrorDiagnoser:
         with suppress(ResultTooLargeError), limited(MAX_SPANS * OUTLINE_BYTES):
             return await self._reader.outlines(trace_id, of)
         logged = [key[0] for key in await _logged_exceptions(self._logs, trace_id)]
-        labels = await adapt_reader(self._reader).span_labels(trace_id, of)
+        labels = await self._reader.span_labels(trace_id, of)
         table = await self._reader.outline_table(trace_id)
         return await asyncio.to_thread(excerpt, table, labels, logged)
 
@@ -224,7 +223,7 @@ class ErrorDiagnoser:
         failed = [span for span in outlines if span.status == StatusCode.ERROR]
         if loaded:
             return loaded
-        analysis = adapt_reader(self._reader).analysis
+        analysis = self._reader.analysis
         size = (await analysis.sizes([trace_id])).get(trace_id)
         is_small = size is not None and size.span_count <= MAX_READ_SPANS
         if is_small and (traces := await fitting_traces(analysis, [trace_id])):

@@ -57,7 +57,6 @@ from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.evaluation.span_classes import SpanClasses
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.trace_analysis.reading.requests import MIN_ABANDONED_NS
@@ -129,7 +128,7 @@ class Part(NamedTuple):
 class FailureSearch:
     def __init__(self, reader: Reader, logs: LogReader | None) -> None:
         self._reader, self._logs = reader, logs
-        self._analysis = adapt_reader(reader).analysis
+        self._analysis = reader.analysis
         self._logged = LoggedErrors(logs)
         self._problems = Problems()
         self._diagnosers: dict[tuple[int, int], ErrorDiagnoser] = {}

@@ -21,17 +21,13 @@ from zerostate.stack.findings.latency_comparison import (
     Suspect,
     has_suspects,
 )
+from zerostate.stack.findings.population import population_of
 from zerostate.stack.findings.schemas import RankedFinding
 from zerostate.stack.selection.trace_sample import Window, sample_traces
 from zerostate.stack.store import Durations, Reader
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.aggregates.span_metrics import MAX_DURATION_NS, MINUTE_NS
-from zerostate.stack.store.capabilities.analysis import (
-    TIMEOUT,
-    Analysis,
-    Population,
-    population_of,
-)
+from zerostate.stack.store.capabilities.analysis import TIMEOUT, Analysis, Population
 from zerostate.stack.store.context.omissions import has_omission
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Filter, Relation, Structural, StructuralMode

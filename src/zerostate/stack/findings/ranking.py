@@ -40,7 +40,6 @@ from zerostate.stack.store import OperationMetrics, Reader, StoredSpan, Trace
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.capabilities.analysis import Analysis, Sample, TraceSize
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, attempt
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.trace_analysis.findings.detectors import DROPPED_SPANS, SLOW_QUERY_NS
 from zerostate.trace_analysis.findings.finding import FindingKind
@@ -114,7 +113,7 @@ async def _loss_markers(reader: Reader, trace_id: bytes, outlines: pa.Table) -> 
 class FindingRanker:
     def __init__(self, reader: Reader, clock: Clock) -> None:
         self._clock = clock
-        self._analysis = adapt_reader(reader).analysis
+        self._analysis = reader.analysis
         self._latency = LatencyAnalyser(reader, self._analysis, clock)
         self._cache = LruCache[tuple[int, bytes, TraceSize], TraceTally](_CACHE_BYTES)
 

@@ -18,7 +18,6 @@ from zerostate.stack.selection.trace_sample import MAX_READ_SPANS, Window, withi
 from zerostate.stack.store import LogReader, Reader, Trace
 from zerostate.stack.store.context.result_memory import attempt
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Expression
 from zerostate.trace_analysis.gaps.decision import suspected_gaps
@@ -65,7 +64,7 @@ class GapSearch:
         kinds: Collection[GapKind],
         now_ns: int,
     ) -> None:
-        self._reader = adapt_reader(reader)
+        self._reader = reader
         self._logs = logs
         self._window = window
         self._kinds = kinds

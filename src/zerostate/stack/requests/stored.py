@@ -27,10 +27,6 @@ from zerostate.stack.store.aggregates.span_metrics import (
     MetricsQuery,
     OperationMetrics,
 )
-from zerostate.stack.store.capabilities.span_samples import (
-    MAX_PLAIN_SPANS,
-    PlainSamples,
-)
 
 _REVISION: Final = 7
 """Raise it if the model of a request or the fields of a key change."""
@@ -83,11 +79,6 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         """Return the minutes that have spans which their histograms lack."""
         samples = self.data.sources.samples
         counted = self._feed.state.counts
-        if (
-            isinstance(samples, PlainSamples)
-            and sum(counted.values()) >= MAX_PLAIN_SPANS
-        ):
-            return [minutes]
         inexact = recent.outdated | {
             n for n, e in recent.counters.items() if not e.is_exact
         }

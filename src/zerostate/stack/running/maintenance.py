@@ -15,7 +15,6 @@ from zerostate.stack.running.table import RunningSpans, SpanReport
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store import Reader
 from zerostate.stack.store.model.records import END_OF_TIME_NS
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.store.writing.failure_log import FailureLog
 from zerostate.trace_analysis.reading.span_state import SpanState
 from zerostate.units import NS_PER_S
@@ -61,7 +60,7 @@ class Maintenance:
         is_read_only: bool = False,
     ) -> None:
         self._running = running
-        self._stored = adapt_reader(stored)
+        self._stored = stored
         self._path = directory / FILE_NAME
         self._keep_ns = round(keep_s * NS_PER_S)
         self._is_read_only = is_read_only

@@ -25,6 +25,7 @@ from zerostate.stack.store.evaluation import (
     values,
 )
 from zerostate.stack.store.evaluation.values import first_label
+from zerostate.stack.store.forwarding import ForwardingReader
 from zerostate.stack.store.model.outlines import (
     SpanLabels,
     collapse_outlines,
@@ -32,11 +33,6 @@ from zerostate.stack.store.model.outlines import (
     outline_table,
 )
 from zerostate.stack.store.model.records import END_OF_TIME_NS
-from zerostate.stack.store.reader_adapter import (
-    ForwardingReader,
-    FullReader,
-    adapt_reader,
-)
 from zerostate.stack.traceql.syntax import Expression
 from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
 
@@ -51,7 +47,7 @@ class LiveReader(ForwardingReader):
     """
 
     def __init__(self, stored: Reader, running: RunningSpans) -> None:
-        super().__init__(adapt_reader(stored))
+        super().__init__(stored)
         self._running = running
 
     async def trace(self, trace_id: bytes) -> Trace | None:
@@ -67,7 +63,7 @@ class LiveReader(ForwardingReader):
     async def trace_part(
         self, trace_id: bytes, span_ids: Collection[bytes], starts_ns: tuple[int, int]
     ) -> tuple[StoredSpan, ...]:
-        """Like `FullReader.trace_part`, with the unfinished spans last."""
+        """Like `Reader.trace_part`, with the unfinished spans last."""
         wanted = set(span_ids)
         entries = [e for e in self._running.of_trace(trace_id) if e.key[1] in wanted]
         # A finished span may start earlier or later than its placeholder.
@@ -139,7 +135,7 @@ class LiveReader(ForwardingReader):
         return await asyncio.to_thread(align_ends, rows) if len(rows) > 1 else rows
 
 
-def live_reader(stored: Reader, running: RunningSpans) -> FullReader:
+def live_reader(stored: Reader, running: RunningSpans) -> Reader:
     return LiveReader(stored, running)
 
 

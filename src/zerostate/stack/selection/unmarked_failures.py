@@ -9,7 +9,6 @@ import numpy as np
 
 from zerostate.stack.store import Reader
 from zerostate.stack.store.queries.backend import TooManySpansError
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.trace_analysis.reading.columns.requests import RequestColumns
 from zerostate.trace_analysis.reading.columns.spans import Array, Spans
 from zerostate.trace_analysis.reading.requests import Outcome
@@ -30,7 +29,7 @@ async def unmarked_failures(
     reader: Reader, trace_ids: Sequence[bytes], timeout_s: float
 ) -> UnmarkedFailures:
     """Classify the requests of some traces in their order, for about `timeout_s`."""
-    samples = adapt_reader(reader).samples
+    samples = reader.samples
     deadline_s = monotonic() + timeout_s
     ids: list[tuple[bytes, bytes]] = []
     withdrawn: list[tuple[bytes, bytes]] = []

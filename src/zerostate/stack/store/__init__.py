@@ -1,8 +1,7 @@
 """Span and log storage.
 
 Stores receive decoded batches from the collector and serve traces to the query API.
-`contract` defines the backend interface. `DurableStore` is the built-in on-disk backend
-and `MemoryStore` the in-memory one.
+`contract` defines the backend interface. `DurableStore` is the built-in on-disk backend.
 """
 
 from zerostate.stack.config.ddl_extras import hint_if_missing as _hint_if_missing
@@ -24,7 +23,6 @@ with _hint_if_missing():
     from zerostate.stack.store.contract import Writer as Writer
     from zerostate.stack.store.factory import Store as Store
     from zerostate.stack.store.factory import open_store as open_store
-    from zerostate.stack.store.memory import MemoryStore as MemoryStore
     from zerostate.stack.store.model.index import traces_of as traces_of
     from zerostate.stack.store.model.logs import LogPage as LogPage
     from zerostate.stack.store.model.logs import LogQuery as LogQuery

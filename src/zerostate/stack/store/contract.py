@@ -4,7 +4,7 @@
 Every test applies to every backend unless the backend explicitly opts out.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Protocol, runtime_checkable
 
 import pyarrow as pa
@@ -13,7 +13,9 @@ from zerostate.errors import StoreUnavailableError
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, OperationMetrics
-from zerostate.stack.store.model.outlines import SpanOutline
+from zerostate.stack.store.capabilities.analysis import Analysis
+from zerostate.stack.store.capabilities.span_samples import SpanSamples
+from zerostate.stack.store.model.outlines import SpanLabels, SpanOutline
 from zerostate.stack.store.model.records import (
     Accepted,
     Dependency,
@@ -80,6 +82,12 @@ class Reader(Protocol):
     written in any number of batches, in any order.
     """
 
+    @property
+    def analysis(self) -> Analysis: ...
+
+    @property
+    def samples(self) -> SpanSamples: ...
+
     async def services(self) -> tuple[str, ...]:
         """Return the names of all services with a stored span, sorted."""
 
@@ -118,6 +126,22 @@ class Reader(Protocol):
 
         Client and server spans that share an id are separated, as in `separate_outlines`.
         """
+
+    async def trace_part(
+        self, trace_id: bytes, span_ids: Collection[bytes], starts_ns: tuple[int, int]
+    ) -> tuple[StoredSpan, ...]:
+        """Return the spans of a trace that have one of `span_ids`.
+
+        MAY ignore the rows that start outside the inclusive range `starts_ns`.
+        """
+
+    async def outline_with_states(
+        self, trace_id: bytes
+    ) -> tuple[pa.Table, Mapping[int, str]]:
+        """Return `outline_table`, and the state of each unfinished span by row index."""
+
+    async def span_labels(self, trace_id: bytes, of: Expression) -> SpanLabels:
+        """Return `SpanLabels.of` the `outlines`, which may take much less memory."""
 
     async def spans(self, trace_id: bytes, span_id: bytes) -> tuple[StoredSpan, ...]:
         """Return the spans of a trace that have `span_id`, usually at most one."""

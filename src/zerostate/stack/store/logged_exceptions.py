@@ -9,6 +9,7 @@ from zerostate.stack.otlp import Event, Span
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.evaluation import measured_series, selected, sorted_series
+from zerostate.stack.store.forwarding import ForwardingReader
 from zerostate.stack.store.model.logs import LogQuery, LogReader, StoredLog
 from zerostate.stack.store.model.records import (
     DEFAULT_TIMEOUT_S,
@@ -21,11 +22,6 @@ from zerostate.stack.store.model.records import (
     Trace,
     TracePage,
     TraceQuery,
-)
-from zerostate.stack.store.reader_adapter import (
-    ForwardingReader,
-    FullReader,
-    adapt_reader,
 )
 from zerostate.stack.traceql.items import item_scope
 from zerostate.stack.traceql.syntax import (
@@ -90,15 +86,15 @@ def span_of(log: StoredLog) -> StoredSpan:
     return StoredSpan(span, log.origin)
 
 
-def with_logged_exceptions(reader: Reader, logs: LogReader | None) -> FullReader:
+def with_logged_exceptions(reader: Reader, logs: LogReader | None) -> Reader:
     """Return a `reader` whose TraceQL conditions on exception events also match `logs`."""
-    return _LogAwareReader(reader, logs) if logs else adapt_reader(reader)
+    return _LogAwareReader(reader, logs) if logs else reader
 
 
 @final
 class _LogAwareReader(ForwardingReader):
     def __init__(self, spans: Reader, logs: LogReader) -> None:
-        super().__init__(adapt_reader(spans))
+        super().__init__(spans)
         self._logs = logs
 
     async def find_traces(self, query: TraceQuery) -> tuple[Trace, ...]:

@@ -9,11 +9,11 @@ from starlette.applications import Starlette
 
 from kit.stack.alerts import Stack
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from kit.stack.recording import http
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.alerts import AlertsApi
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import MemoryStore
 
 _MINUTE_MS = 60_000
 _SILENT = "{ } | count_over_time() by (name) < 1"

@@ -6,11 +6,11 @@ import pytest
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo.metrics import MetricsApi
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import MemoryStore
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.testing import FakeClock
 

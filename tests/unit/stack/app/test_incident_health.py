@@ -2,18 +2,17 @@
 
 import asyncio
 
+from kit.stack.memory_store import MemoryStore
 from zerostate.stack.app.incident_health import health_fields, health_warnings
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.evaluator import Evaluator
-from zerostate.stack.store.memory import MemoryStore
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.triage.store import TriageStore
 from zerostate.testing import FakeClock
 
 
 def test_health_warns_after_two_minutes_without_a_success_until_the_next():
-    clock, reader = FakeClock(), adapt_reader(MemoryStore().reader)
+    clock, reader = FakeClock(), MemoryStore().reader
     evaluator = Evaluator(
         DerivedData(
             Sources(

@@ -3,11 +3,11 @@
 import pytest
 
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from zerostate.stack.access.ingest_auth import TokenAuthenticator
 from zerostate.stack.access.tokens import Tokens
 from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
 from zerostate.stack.collector.auth_failure_log import MAX_LOGGED_HOSTS, AuthFailureLog
-from zerostate.stack.store import MemoryStore
 
 
 def test_unauthenticated_client_is_logged_once(tmp_path, caplog) -> None:

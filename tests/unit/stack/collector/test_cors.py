@@ -6,11 +6,11 @@ import httpx
 import pytest
 
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from zerostate.errors import ConfigError
 from zerostate.stack import StackConfig
 from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
 from zerostate.stack.server.cors import split_origins
-from zerostate.stack.store import MemoryStore
 
 _ORIGIN = "http://localhost:3000"
 _REQUESTED_HEADERS = "content-type,traceparent,x-tenant"

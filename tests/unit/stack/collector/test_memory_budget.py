@@ -8,12 +8,12 @@ from collections import Counter
 import httpx
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
 from zerostate.stack.collector.content_coding import decode_body, max_decoded_bytes
 from zerostate.stack.collector.reservation import BusyError, Reservation
 from zerostate.stack.otlp import decode_json
 from zerostate.stack.server.memory_budget import Pool
-from zerostate.stack.store import MemoryStore
 
 _JSON = {"content-type": "application/json"}
 _GZIPPED = {**_JSON, "content-encoding": "gzip"}

@@ -14,11 +14,12 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
 
 from kit.stack.client import AppClient
 from kit.stack.logs import log_request, text_record
+from kit.stack.memory_store import MemoryStore
 from kit.stack.stores import with_store
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.collector import Ingest, Ledger, OtherSignals, otlp_http_app
 from zerostate.stack.otlp import OTHER_SIGNALS
-from zerostate.stack.store import LogQuery, MemoryStore
+from zerostate.stack.store import LogQuery
 
 _PROTOBUF = {"content-type": "application/x-protobuf"}
 _JSON = {"content-type": "application/json"}

@@ -12,6 +12,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 )
 
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
@@ -22,7 +23,7 @@ from zerostate.stack.otlp import (
     encode_protobuf,
     resource_spans_to_json,
 )
-from zerostate.stack.store import Accepted, MemoryStore
+from zerostate.stack.store import Accepted
 
 _PROTOBUF = {"content-type": "application/x-protobuf"}
 _JSON = {"content-type": "application/json; charset=utf-8"}

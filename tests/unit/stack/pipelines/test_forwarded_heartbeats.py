@@ -9,13 +9,14 @@ from pathlib import Path
 import pytest
 from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord, LogsData
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.pipelines import spans_of
 from kit.stack.running import heartbeat, logs_request
 from kit.stack.spans import of_service, span
 from zerostate.stack.otlp import Resource, decode_json, running_reports
 from zerostate.stack.otlp.attribute_changes import encode_attributes
 from zerostate.stack.pipelines import Pipelines, parse_configuration
-from zerostate.stack.store import Accepted, MemoryStore
+from zerostate.stack.store import Accepted
 
 PROCESSORS = {
     "redaction": {"allow_all_keys": True, "blocked_key_patterns": ["email"]},

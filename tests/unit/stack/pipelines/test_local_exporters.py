@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.pipelines import request
 from zerostate.errors import ConfigError
 from zerostate.stack.otlp import Span
 from zerostate.stack.pipelines import Pipelines, parse_configuration, refuse_loops
-from zerostate.stack.store import MemoryStore
 from zerostate.stack.trace_files import read_trace_file
 
 CONFIGURATION = """

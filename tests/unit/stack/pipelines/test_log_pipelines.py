@@ -9,13 +9,14 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 
 from kit.closed_port import UNREACHABLE_ADDRESS
 from kit.export.receiver import Receiver
+from kit.stack.memory_store import MemoryStore
 from kit.stack.pipelines import request
 from zerostate.errors import ConfigError, OtlpDecodeError
 from zerostate.stack.otlp import Span, ValueMap, logs_from_json
 from zerostate.stack.otlp.editable_logs import decode_entries
 from zerostate.stack.otlp.protobuf_encode import encode_attributes, encode_value
 from zerostate.stack.pipelines import Pipelines, parse_configuration
-from zerostate.stack.store import Accepted, MemoryStore
+from zerostate.stack.store import Accepted
 
 SPAN = request(Span(b"\1" * 16, b"\2" * 8, name="a"))
 

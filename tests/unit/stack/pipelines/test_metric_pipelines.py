@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.metrics import metric_json, metric_request, point, time_ns
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp.json_codec.metric_json import (
@@ -11,7 +12,7 @@ from zerostate.stack.otlp.json_codec.metric_json import (
     metrics_to_json,
 )
 from zerostate.stack.pipelines import Pipelines, parse_configuration
-from zerostate.stack.store import Accepted, MemoryStore
+from zerostate.stack.store import Accepted
 
 REDACTION = {"redaction": {"allow_all_keys": True, "blocked_values": ["s3cret"]}}
 DELETION = {"attributes": {"actions": [{"key": "user", "action": "delete"}]}}

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.pipelines import request
 from zerostate.errors import ConfigError
 from zerostate.stack.otlp import (
@@ -16,7 +17,6 @@ from zerostate.stack.otlp import (
     ValueMap,
 )
 from zerostate.stack.pipelines import Pipelines, parse_configuration
-from zerostate.stack.store import MemoryStore
 
 CONFIGURATION = """
 receivers: {otlp: }

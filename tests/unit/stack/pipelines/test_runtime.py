@@ -3,10 +3,11 @@ from pathlib import Path
 
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from zerostate.stack.otlp import Resource, ResourceSpans, Scope, ScopeSpans, Span
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf
 from zerostate.stack.pipelines import Pipelines, parse_configuration
-from zerostate.stack.store import Accepted, MemoryStore
+from zerostate.stack.store import Accepted
 
 CONFIGURATION = """
 receivers: {otlp: }

@@ -9,6 +9,7 @@ import pytest
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS, of_service, span, trace_id
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.otlp import encode_protobuf
@@ -16,7 +17,6 @@ from zerostate.stack.pipelines import span_totals
 from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.pipelines.runtime import Pipelines
 from zerostate.stack.store.capabilities.erasure import KeySet
-from zerostate.stack.store.memory import MemoryStore
 from zerostate.testing import FakeClock
 
 CONFIG = """

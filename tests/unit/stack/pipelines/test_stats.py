@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.pipelines import batch, request
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.collector import Ingest, Ledger
@@ -12,7 +13,6 @@ from zerostate.stack.pipelines import Pipelines, parse_configuration
 from zerostate.stack.pipelines.components import KINDS, ComponentType, NoSettings
 from zerostate.stack.pipelines.dropped_spans import MAX_DROPPED_SPANS, DroppedSpans
 from zerostate.stack.pipelines.stats import PipelineAccount
-from zerostate.stack.store import MemoryStore
 from zerostate.testing import FakeClock
 
 TRACE_ID = b"\1" * 16

@@ -2,11 +2,11 @@ import asyncio
 
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.running import heartbeat, logs_request
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.running import RunningIntake, RunningSpans
 from zerostate.stack.running.readers import LiveReader
-from zerostate.stack.store import MemoryStore
 from zerostate.testing import FakeClock
 from zerostate.trace_analysis.timing.critical_path import critical_path, time_on_path
 

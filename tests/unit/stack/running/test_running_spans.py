@@ -12,6 +12,7 @@ from starlette.applications import Starlette
 
 from kit.stack import alerts
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from kit.stack.running import heartbeat, logs_request, pending
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, trace_id
 from zerostate.cli.query import QueryClient
@@ -29,7 +30,7 @@ from zerostate.stack.running import (
     maintenance,
     table,
 )
-from zerostate.stack.store import DurableStore, MemoryStore
+from zerostate.stack.store import DurableStore
 from zerostate.stack.store.queries import outlines
 from zerostate.telemetry.running_spans import heartbeats
 from zerostate.testing import FakeClock

@@ -6,9 +6,9 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import batch, of_service, span
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import MemoryStore
 from zerostate.stack.store.evaluation import TraceTree
 from zerostate.stack.store.queries.forest import Forest
 from zerostate.stack.traceql.syntax import Relation

@@ -13,9 +13,9 @@ import asyncio
 
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS, batch, of_service, span, span_id, trace_id
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.store import MemoryStore
 from zerostate.stack.store.evaluation import TraceTree, span_sets
 from zerostate.stack.traceql import parse
 

@@ -26,7 +26,6 @@ from zerostate.stack.store.context.result_memory import (
 from zerostate.stack.store.model.records import END_OF_TIME_NS
 from zerostate.stack.store.model.timed_columns import timed_spans_in
 from zerostate.stack.store.queries.span_ids import span_ids
-from zerostate.stack.store.reader_adapter import FullReader, adapt_reader
 from zerostate.units import NS_PER_US
 
 _MAX_WHOLE_BYTES: Final = 64 * 10**6
@@ -43,9 +42,6 @@ _KEY: Final = ("stored_id", "kind", "start_ns")
 
 async def load_trace(reader: Reader, trace_id: bytes) -> "Trace | LargeTrace | None":
     """Return `Reader.trace`, or a `LargeTrace` if that does not fit in memory."""
-    reader = adapt_reader(reader)
-    if not reader.loads_parts:
-        return await reader.trace(trace_id)
     with suppress(ResultTooLargeError), limited(_MAX_WHOLE_BYTES):
         return await reader.trace(trace_id)
     return LargeTrace(reader, trace_id)
@@ -53,7 +49,7 @@ async def load_trace(reader: Reader, trace_id: bytes) -> "Trace | LargeTrace | N
 
 @dataclass(frozen=True, slots=True)
 class LargeTrace:
-    reader: FullReader
+    reader: Reader
     trace_id: bytes
 
     async def pages(

@@ -39,7 +39,6 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.store import Reader, Trace, TraceQuery
 from zerostate.stack.store.evaluation.matching import overlapping
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.syntax import SpansetExpression
 
@@ -138,7 +137,7 @@ class V3Api:
             traces = await qualify_services(self._reader, traces)
         param = get_param(request.query_params, "query.titles")
         ids = [trace.trace_id for trace in traces if param and parse_bool(*param)]
-        titles = await adapt_reader(self._reader).analysis.titles(ids) if ids else {}
+        titles = await self._reader.analysis.titles(ids) if ids else {}
 
         def summaries() -> Response:
             items = [

@@ -52,7 +52,6 @@ from zerostate.stack.api.native.schemas import (
 from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.store import Reader
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.units import NS_PER_S
 
 DEFAULT_SINCE_NS: Final = 24 * 3600 * NS_PER_S
@@ -73,7 +72,7 @@ class AlertsApi:
     ) -> None:
         """`alerting` is None without rules; `oldest_ns` returns the earliest stored start time."""
         self._source = alerting
-        self._reader = adapt_reader(reader)
+        self._reader = reader
         self._oldest_ns = oldest_ns
         self._clock = clock or SystemClock()
 

@@ -15,7 +15,6 @@ from zerostate.stack.api.tempo.search import SearchApi
 from zerostate.stack.api.tempo.traces import TracesApi
 from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.store import Reader
-from zerostate.stack.store.reader_adapter import adapt_reader
 
 _TEMPO_VERSION: Final = "2.1.0"
 """Advertised version: the last without gRPC streaming, which Grafana might otherwise use."""
@@ -29,7 +28,6 @@ def tempo_routes(
     `clock` resolves relative time ranges and defaults to the system clock. A query that
     extrapolates gets a warning if `rates` has any in its range.
     """
-    reader = adapt_reader(reader)
     routes = [
         Route("/ready", _ready),
         Route("/api/echo", _echo),

@@ -97,7 +97,7 @@ def find_outline_table(snapshot: BackendSnapshot, trace_id: bytes) -> pa.Table:
 def find_labels(
     snapshot: BackendSnapshot, trace_id: bytes, of: Expression
 ) -> SpanLabels:
-    """Implement `FullReader.span_labels`. Raises like `find_outlines`."""
+    """Implement `Reader.span_labels`. Raises like `find_outlines`."""
     table = _sorted_table(snapshot, trace_id, _label_columns(of))
     with CPU_LIMITER:
         if not _has_unique_ids(table):

@@ -1,4 +1,4 @@
-"""The `FullReader` for SQL backends, which runs queries in a thread pool."""
+"""The `Reader` for SQL backends, which runs queries in a thread pool."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -53,8 +53,6 @@ class QueryRunner(Protocol):
 
 @final
 class SqlReader:
-    loads_parts: Final = True
-
     def __init__(
         self, runner: QueryRunner, samples: Callable[[Run], SqlSamples]
     ) -> None:

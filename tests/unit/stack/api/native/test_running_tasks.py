@@ -6,12 +6,12 @@ import pytest
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from kit.stack.running import heartbeat, logs_request
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.semconv import attributes as attr
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.running import RunningIntake, RunningSpans
-from zerostate.stack.store import MemoryStore
 from zerostate.testing import FakeClock
 
 

@@ -7,10 +7,10 @@ import pytest
 from starlette.applications import Starlette
 
 from kit.stack.client import AppClient
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.otlp import Resource, SpanKind
-from zerostate.stack.store.memory import MemoryStore
 from zerostate.testing import FakeClock
 
 

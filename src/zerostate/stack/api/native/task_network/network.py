@@ -28,7 +28,6 @@ from zerostate.stack.api.responses import build_in_thread, json_response, v3_err
 from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
 from zerostate.stack.store.capabilities.analysis import SpanRange
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.task_network.network.clocks import ClockOffset, ClockOffsetGraph
 from zerostate.stack.task_network.network.connections import (
     SPAN_NAMES,
@@ -151,7 +150,7 @@ class NetworkApi:
 
     async def _payments(self, request: Request) -> Response:
         times = inclusive_range_ns(request.query_params, self._clock.wall_ns())
-        totals = await payment_totals(adapt_reader(self._reader).analysis, *times)
+        totals = await payment_totals(self._reader.analysis, *times)
         peers = [peer for peer, _ in (totals.paid + totals.earned).most_common()]
         names = await self._names(peers, times)
         if names.keys() < set(peers):

@@ -25,8 +25,8 @@ from zerostate.stack.api.params import bounded, get_param
 from zerostate.stack.store import StoredSpan, Trace, TraceQuery
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.context.result_memory import attempt
+from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.evaluation.matching import all_of
-from zerostate.stack.store.reader_adapter import FullReader
 from zerostate.stack.task_network.schemas import Judgement, ListedTask, TaskState
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import (
@@ -144,7 +144,7 @@ class Matches:
 
 
 async def find_finished(
-    reader: FullReader,
+    reader: Reader,
     wanted: TaskFilter,
     query: TraceQuery,
     now_ns: int,
@@ -187,9 +187,7 @@ async def find_finished(
     return matches
 
 
-async def _text_condition(
-    reader: FullReader, text: str, query: TraceQuery
-) -> Expression:
+async def _text_condition(reader: Reader, text: str, query: TraceQuery) -> Expression:
     executors: set[str] = set()
     for name, scope, key in _NAME_SOURCES:
         named = SpanRange(
@@ -216,9 +214,7 @@ def _task_id(run: StoredSpan) -> str | None:
     return None if task_id is None else str(task_id)
 
 
-async def _load(
-    reader: FullReader, runs: Sequence[StoredSpan]
-) -> tuple[list[Trace], bool]:
+async def _load(reader: Reader, runs: Sequence[StoredSpan]) -> tuple[list[Trace], bool]:
     """Return the traces of `runs`, of shared ones only those tasks, and whether any is cut."""
     roots = {run.span.trace_id for run in runs if not run.span.parent_span_id}
     traces = list((await reader.analysis.traces(sorted(roots))).values())
@@ -252,7 +248,7 @@ async def _load(
 
 
 async def _calls_of(
-    reader: FullReader, runs: Sequence[StoredSpan], within: Expression
+    reader: Reader, runs: Sequence[StoredSpan], within: Expression
 ) -> list[StoredSpan]:
     """Return the ``task.call`` parents of `runs` and their attempts, which replace each other."""
 

@@ -19,7 +19,6 @@ from zerostate.stack.store.context.result_memory import (
     attempt,
 )
 from zerostate.stack.store.model.records import END_OF_TIME_NS
-from zerostate.stack.store.reader_adapter import adapt_reader
 
 PAGE_SPANS: Final = 20_000
 """Expected number of spans per page: about 600 tasks."""
@@ -69,7 +68,7 @@ async def load_tasks(
     # A budget of its own, because the outline of a large trace uses most of the request's.
     with ResultMemory().request():
         admit()
-        loaded = await adapt_reader(reader).trace_part(
+        loaded = await reader.trace_part(
             trace_id, rows["stored_id"].to_pylist(), (0, END_OF_TIME_NS)
         )
     return Trace(trace_id, tuple(sorted(loaded, key=lambda row: row.span.start_ns)))

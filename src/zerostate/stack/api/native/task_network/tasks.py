@@ -47,7 +47,6 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.running import RunningSpans
 from zerostate.stack.store import Reader, Trace, TraceQuery
 from zerostate.stack.store.model.records import END_OF_TIME_NS
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.task_network.schemas import ListedTask
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE
@@ -166,7 +165,7 @@ class TasksApi:
     async def _search(
         self, wanted: TaskFilter, query: TraceQuery, excluded: set[bytes]
     ) -> TaskList:
-        reader, now_ns = adapt_reader(self._reader), self._clock.wall_ns()
+        reader, now_ns = self._reader, self._clock.wall_ns()
         matches = Matches()
         if wanted.admits_finished:
             matches = await find_finished(
@@ -193,7 +192,7 @@ class TasksApi:
         for trace_id in jobs - excluded:
             entries = self._running.of_trace(trace_id) if self._running else ()
             if span_ids := [entry.key[1] for entry in entries]:
-                rows = await adapt_reader(self._reader).trace_part(
+                rows = await self._reader.trace_part(
                     trace_id, span_ids, (0, END_OF_TIME_NS)
                 )
                 ordered = sorted(rows, key=lambda row: row.span.start_ns)

@@ -10,7 +10,6 @@ from zerostate.stack.api.native.schemas import Link, Links
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, root_of
-from zerostate.stack.store.reader_adapter import adapt_reader
 
 MAX_SPAN_NAMES: Final = 50
 
@@ -31,7 +30,7 @@ class LinksApi:
         traces = await self._reader.outlined_traces(
             [*{link.trace_id for link in links}]
         )
-        titles = await adapt_reader(self._reader).analysis.titles([*traces])
+        titles = await self._reader.analysis.titles([*traces])
         # Merge the links from several spans of this trace to the same remote span.
         ends: dict[tuple[Literal["in", "out"], bytes, bytes], list[str]] = {}
         for link in links:

@@ -44,7 +44,6 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.store import Reader, Trace
 from zerostate.stack.store.context.result_memory import TooManySpansError
 from zerostate.stack.store.model.logs import LogPage, LogQuery, LogReader
-from zerostate.stack.store.reader_adapter import adapt_reader
 from zerostate.stack.traceql.syntax import Attribute, Scope, TextSearch
 
 
@@ -57,7 +56,7 @@ class OutlinesApi:
     """
 
     def __init__(self, reader: Reader, logs: LogReader | None = None) -> None:
-        self._reader = adapt_reader(reader)
+        self._reader = reader
         self._logs = logs
 
     def routes(self) -> list[BaseRoute]:

@@ -7,9 +7,10 @@ from itertools import product
 
 import pytest
 
+from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
-from zerostate.stack.store import MemoryStore, TraceQuery
+from zerostate.stack.store import TraceQuery
 from zerostate.stack.store.queries.search import Search
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.parquet import to_parquet

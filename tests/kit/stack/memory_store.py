@@ -1,4 +1,4 @@
-"""The in-memory store and its reader."""
+"""An in-memory store, whose reader is the reference for the contract tests."""
 
 import asyncio
 import itertools
@@ -10,6 +10,8 @@ from typing import Final, final
 
 import pyarrow as pa
 
+from kit.stack.plain_analysis import PlainAnalysis
+from kit.stack.plain_samples import PlainSamples
 from zerostate.stack.otlp import TraceBatch, decode_protobuf
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics, call_metrics
 from zerostate.stack.store.aggregates.call_reference import edge_parts
@@ -34,6 +36,7 @@ from zerostate.stack.store.evaluation.matching import (
 from zerostate.stack.store.evaluation.values import first_label
 from zerostate.stack.store.model.index import GenerationIndex
 from zerostate.stack.store.model.outlines import (
+    SpanLabels,
     SpanOutline,
     outline_of,
     outline_table,
@@ -71,6 +74,17 @@ class MemoryReader:
 
     def __init__(self) -> None:
         self.generations: dict[int, GenerationIndex] = {}
+        self.analysis, self.samples = PlainAnalysis(self), PlainSamples(self)
+
+    async def trace_part(self, trace_id, span_ids, starts_ns):
+        whole = await self.trace(trace_id) or Trace(trace_id, ())
+        return tuple(row for row in whole.spans if row.span.span_id in span_ids)
+
+    async def outline_with_states(self, trace_id):
+        return await self.outline_table(trace_id), {}
+
+    async def span_labels(self, trace_id, of):
+        return SpanLabels.of(await self.outlines(trace_id, of))
 
     async def services(self) -> tuple[str, ...]:
         return tuple(
