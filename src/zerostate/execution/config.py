@@ -27,7 +27,6 @@ The largest module takes several minutes to compile on a slow machine.
 MIN_TASK_WALL_S: Final = 0.1
 
 DEFAULT_TASK_WALL_S: Final = 600
-"""Default `ExecutionConfig.max_task_wall_s`, and the maximum in earlier releases."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

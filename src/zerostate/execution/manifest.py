@@ -312,7 +312,7 @@ class Manifest(_StrictModel):
         """Serialise the manifest as canonical JSON for hashing.
 
         The encoding has sorted keys and no whitespace, and is ASCII. `LATER_FIELDS` and
-        `seed_version` are omitted at their defaults, because older peers reject them.
+        `seed_version` are omitted at their defaults, because stored receipts have the hash of that form.
         """
         document = self.model_dump(mode="json")
         for name in LATER_FIELDS:

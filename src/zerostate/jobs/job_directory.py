@@ -413,7 +413,6 @@ class JobDirectory:
             self._append(asdict(entry))
         else:
             self._unchecked[entry.label] = executor
-            # A separate line, because earlier releases skip an entry with unknown fields.
             self._append(asdict(entry), {"label": entry.label, "unchecked": executor})
         self.unsettled.pop(entry.task_id, None)
 

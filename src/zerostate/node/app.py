@@ -464,7 +464,6 @@ def _executor_terms(config: NodeConfig, execution: ExecutionConfig) -> ExecutorT
         max_wall_s=execution.max_task_wall_s,
         max_memory_bytes=execution.max_task_memory_bytes,
         workers=execution.workers,
-        capacity=execution.workers + execution.max_waiting,
         max_unpaid_tasks=config.max_unpaid_tasks,
     )
 

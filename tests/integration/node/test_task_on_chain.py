@@ -14,7 +14,8 @@ from zerostate.execution.examples import sha256_module
 from zerostate.payment.chain import ChainConfig
 from zerostate.payment.chain.account import open_chain
 from zerostate.payment.contract import channel_contract
-from zerostate.payment.devchain import Genesis, serve_devchain
+from zerostate.payment.devchain import serve_devchain
+from zerostate.payment.devchain.chain import Genesis
 from zerostate.testing import assert_trace
 from zerostate.units import Minor
 

@@ -1,4 +1,4 @@
-"""A peer running released code and a current peer pay each other for tasks and jobs."""
+"""A current peer works with one of the latest release, and settles with older ones."""
 
 import json
 import os
@@ -32,20 +32,8 @@ from zerostate.clock import SystemClock
 pytestmark = pytest.mark.e2e
 
 
-@pytest.fixture(
-    params=[
-        "405fa10d8",
-        "f3e2e934",
-        "0173489f",
-        "7c9f78f5",
-        "c0f3b40e",
-        "b74bf3b1",
-        "09cf0318",
-        pytest.param("14f290e9", marks=pytest.mark.slow),
-    ]
-)
-def commit(request):
-    return request.param
+LATEST = "405fa10d8"
+UPGRADE = "before 0.8.0; upgrade that peer"
 
 
 @pytest.fixture
@@ -90,13 +78,17 @@ def run_released(installation):
         os.killpg(server.pid, signal.SIGKILL)
 
 
-def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
-    commit, installation, run_released, tmp_path
-):
-    def run_current(*arguments):
-        code, output, errors = zerostate(*arguments, "--json", cwd=tmp_path)
-        assert code == 0, errors
-        return json.loads(output)
+@pytest.fixture
+def configure_funded(commit, installation, tmp_path):
+    """Run a chain that funds alice and bob; return a function that configures one of them."""
+    # Only the fixture's genesis file and funded keys are used: the peers run on the real
+    # clock, so they need a new chain and new channels.
+    fixture = Released(ROOT / "tests/data/released" / commit, tmp_path / "fixture")
+    fixture.clock = SystemClock()
+    (fixture.directory / "chain/chain.db").unlink()
+    locate = "import zerostate; print(zerostate.__file__)"
+    imported = installation.run(installation.python, "-I", "-c", locate)
+    assert imported.startswith(str(installation.source))
 
     def configure(name, **settings):
         config = {
@@ -109,25 +101,30 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
             "otlp_endpoint": f"127.0.0.1:{collector.port}",
         }
         installation.write_json(f"{name}.json", config | settings)
-        (tmp_path / name).mkdir(mode=0o700)
+        (tmp_path / name).mkdir(mode=0o700, exist_ok=True)
         shutil.copy(fixture.directory / name / "payment.key", tmp_path / name)
         return *RUN, f"{name}.json", "--json"
 
-    # Only the fixture's genesis file and funded keys are used: the peers run on the real
-    # clock, so they need a new chain and new channels.
-    fixture = Released(ROOT / "tests/data/released" / commit, tmp_path / "fixture")
-    fixture.clock = SystemClock()
-    (fixture.directory / "chain/chain.db").unlink()
-    (tmp_path / "input").write_text("one two three\n")
-    locate = "import zerostate; print(zerostate.__file__)"
-    imported = installation.run(installation.python, "-I", "-c", locate)
-    assert imported.startswith(str(installation.source))
+    with fixture.running_chain(), Receiver() as collector:
+        yield configure
 
-    with fixture.running_chain(), Receiver() as collector, ExitStack() as servers:
+
+@pytest.mark.parametrize("commit", [LATEST])
+def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
+    installation, run_released, configure_funded, tmp_path
+):
+    def run_current(*arguments):
+        code, output, errors = zerostate(*arguments, "--json", cwd=tmp_path)
+        assert code == 0, errors
+        return json.loads(output)
+
+    (tmp_path / "input").write_text("one two three\n")
+
+    with ExitStack() as servers:
         alice = servers.enter_context(
-            installation.serve(*installation.cli, *configure("alice"))
+            installation.serve(*installation.cli, *configure_funded("alice"))
         )
-        arguments = configure("bob", bootstrap=alice["addresses"])
+        arguments = configure_funded("bob", bootstrap=alice["addresses"])
         bob = ready_line(servers.enter_context(running(*arguments, cwd=tmp_path)))
         poll_until_status(bob["ops"], "/readyz", 200)
 
@@ -150,12 +147,9 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
             assert (channel["role"], channel["phase"]) == ("payee", "open")
             assert channel["paid"] == payment["amount"] > 0
 
-        # An executor of 14f290e9 ignores shared ranges, and runs a job one task at a time.
         (tmp_path / "shared").write_bytes(bytes(100_000))
         (tmp_path / "other").write_text("four\n")
         for payer, payee in (("alice", "bob"), ("bob", "alice")):
-            if (commit, payer) == ("14f290e9", "alice"):
-                continue  # it has no jobs
             summary = cli[payer](
                 *("task", "map", TASKS / "word_count.wasm", "input", "other"),
                 *("--file", "shared", "--output-dir", f"{payer}-out", "--node", payer),
@@ -168,27 +162,10 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
                 "channel", "show", payment["channel_id"], "--node", payee
             )
             assert channel["paid"] == payment["amount"] + summary["cost"]
-        if commit != "14f290e9":
-            return
-
-        # It cannot parse a longer wall time limit, so the requester passes it over.
-        (tmp_path / "long.json").write_text('{"limits": {"wall_s": 601}}')
-        code, _, errors = zerostate(
-            *("task", "submit", TASKS / "word_count.wasm", "--manifest", "long.json"),
-            *("--node", "bob"),
-            cwd=tmp_path,
-        )
-        assert code != 0
-        assert "earlier release, whose limit is 600" in errors
 
 
-@pytest.mark.parametrize(
-    ("commit", "parent"),
-    [("f3e2e934", "task.run"), ("0173489f", "guild.receive_message")],
-)
-def test_requester_has_complete_trace_if_one_peer_is_released(
-    installation, tmp_path, parent
-):
+@pytest.mark.parametrize("commit", [LATEST])
+def test_requester_has_complete_trace_if_one_peer_is_released(installation, tmp_path):
     def configure(name, **settings):
         config = {
             "service_name": name,
@@ -215,8 +192,45 @@ def test_requester_has_complete_trace_if_one_peer_is_released(
                 "task", "submit", TASKS / "word_count.wasm", "--node", name
             )
             parents = _wait_for_complete_trace(receivers[name], report["trace_id"])
-            assert parents["execution.task"] == parent
+            assert parents["execution.task"] == "task.run"
             assert "spans.rejected" not in http_get(ready["ops"], "/metrics")[1].text
+
+
+@pytest.mark.parametrize(
+    ("commit", "runs_tasks"),
+    [
+        ("f3e2e934", True),
+        ("09cf0318", False),
+        *(
+            pytest.param(commit, commit != "14f290e9", marks=pytest.mark.slow)
+            for commit in ("0173489f", "7c9f78f5", "c0f3b40e", "b74bf3b1", "14f290e9")
+        ),
+    ],
+)
+def test_upgraded_peer_names_an_old_one_and_settles_their_channel(
+    installation, run_released, configure_funded, tmp_path, runs_tasks
+):
+    submit = "task", "submit", TASKS / "word_count.wasm", "--node", "alice"
+    with installation.serve(*installation.cli, *configure_funded("bob")) as bob:
+        arguments = configure_funded("alice", bootstrap=bob["addresses"])
+        with installation.serve(*installation.cli, *arguments) as alice:
+            poll_until_status(alice["ops"], "/readyz", 200)
+            payment = run_released(*submit)["payment"]
+
+        with running(*arguments, cwd=tmp_path) as process:
+            poll_until_status(ready_line(process)["ops"], "/readyz", 200)
+            code, _, errors = zerostate(*submit, cwd=tmp_path)
+            assert (code == 0) == runs_tasks, errors
+            assert runs_tasks or UPGRADE in errors
+            assert any(UPGRADE in line for line in process.stderr)
+
+            close = "channel", "close", payment["channel_id"], "--node", "alice"
+            code, output, errors = zerostate(*close, "--json", cwd=tmp_path)
+
+    assert code == 0, errors
+    settlement = json.loads(output)["settlement"]
+    assert settlement["cooperative"]
+    assert settlement["net"] == payment["amount"] * (2 if runs_tasks else 1)
 
 
 def _wait_for_complete_trace(receiver, trace_id):

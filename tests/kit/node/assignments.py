@@ -123,7 +123,12 @@ class AssignmentHarness:
     async def assign(self, *names, expires_ns=None, task_id=None):
         """Assign a task to the bidders `names`, in order of preference."""
         bids = tuple(
-            Bid(id_of(name), BidTerms(5, 7, 75), ("wasm",), expires_ns=expires_ns)
+            Bid(
+                id_of(name),
+                BidTerms(5, 7, 75),
+                ("wasm", "seed-2"),
+                expires_ns=expires_ns,
+            )
             for name in names
         )
         self.report = TaskReport(task_id or new_task_id())

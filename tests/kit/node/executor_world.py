@@ -48,7 +48,6 @@ TERMS = ExecutorTerms(
     max_wall_s=30.0,
     max_memory_bytes=64 << 20,
     workers=1,
-    capacity=1,
     max_unpaid_tasks=3,
 )
 
@@ -247,6 +246,7 @@ class ExecutorHarness:
                     "task_id": self.task_id,
                     "guild_id": self.guild_id,
                     "manifest": b"manifest",
+                    "asks_again": True,
                     "input_sha256": hashlib.sha256(INPUT).digest(),
                     "trace_id": TraceCarrier.inject().trace_id,
                     **self.sealed(fields),

@@ -254,7 +254,6 @@ def try_(
     return try_module(options, OutputTargets(output, output_dir), as_json=as_json)
 
 
-task_app.command("run", help="Alias of 'task try': run a module locally.")(try_)
 task_app.command("python")(configure_python)
 
 

@@ -188,7 +188,7 @@ class JobCommands:
                 with trio.move_on_after(STATUS_INTERVAL_S):
                     await task.changed.wait()
                 if (reason := queue.wait_reason(task_id)) != waiting:
-                    # Released clients take any other stage to mean that the wait is over.
+                    # Clients take any other stage to mean that the wait is over.
                     await progress("task.submitted", task_id, {"waiting": reason})
                     waiting = reason
         finally:

@@ -1,11 +1,12 @@
 """Requester side of span return: validates, attributes and exports returned spans."""
 
+import logging
 import os
 from collections import Counter
 from collections.abc import Mapping, MutableMapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Final, NoReturn, final
 
 import trio
 from google.protobuf.message import DecodeError
@@ -13,10 +14,11 @@ from google.protobuf.message import DecodeError
 from zerostate.clock import Clock
 from zerostate.errors import MessageTooLargeError, P2PError, WireError
 from zerostate.ids import PeerId
+from zerostate.node.old_peers import upgrade_message
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
 from zerostate.node.spans.clocks import clock_offset_ns
-from zerostate.node.spans.lost_spans import MAX_PEERS, LostSpans, unfinished
+from zerostate.node.spans.lost_spans import LostSpans, unfinished
 from zerostate.node.spans.program_logs import export_program_logs
 from zerostate.node.spans.tasks import CollectedTask, CollectedTasks, Reporter
 from zerostate.node.spans.validation import ReturnedSpan, accept
@@ -45,8 +47,12 @@ _UNKNOWN_SERVICE: Final = "unknown_service"
 
 LOSS_POLL_S: Final = 1.0
 
+MAX_PEERS: Final = 1_024
+
 MIN_HEARTBEAT_GAP_S: Final = 0.2
 """Minimum time between exported snapshots, which no cumulative limit bounds."""
+
+_logger: Final = logging.getLogger("zerostate.node")
 
 
 @final
@@ -83,6 +89,7 @@ class Collector:
         """The peers that share this peer's backend and host."""
 
         self.names: MutableMapping[PeerId, str] = {}
+        self._outdated: BoundedDict[PeerId, None] = BoundedDict(MAX_PEERS)
         self.comparisons: BackendComparisons | None = None
         self.lost: Final = LostSpans(self._resource_of, counts)
 
@@ -110,6 +117,9 @@ class Collector:
             raise MessageTooLargeError(
                 f"task_spans claims more than {limits.MAX_CLAIMS} spans"
             )
+        if not all(report.asks_first for report in body.tasks):
+            self._counts["spans.rejected.malformed"] += 1
+            self._reject_outdated(message.author)
         if body.host_name and body.host_name == self._host_name:
             self._local_peers[message.author] = None
         for report in body.tasks:
@@ -121,6 +131,14 @@ class Collector:
                 await trio.lowlevel.checkpoint()
         taken = self.lost.on_claim(message.author, body.claims)
         return pb.TakenSpans(span_ids=taken).SerializeToString()
+
+    def _reject_outdated(self, author: PeerId) -> NoReturn:
+        """Reject the spans of a peer that may export them itself without asking."""
+        text = upgrade_message(author)
+        if author not in self._outdated:
+            self._outdated[author] = None
+            _logger.warning("traces lack the spans of a peer: %s", text)
+        raise WireError(text)
 
     async def complete_lost_spans(self) -> None:
         """Export the spans that lost peers have left open, until cancelled."""
@@ -164,7 +182,7 @@ class Collector:
         running = [returned for returned in new if not returned.is_finished]
         reporter.running = [returned.span for returned in running]
         reporter.snapshot = _forwarded(resource, running)
-        lost.on_report(task, author, report, (r.span.span_id for r in accepted.spans))
+        lost.on_report(task, author, (r.span.span_id for r in accepted.spans))
         if _is_heartbeat_due(reporter):
             if finished or reporter.heartbeat_s is None:
                 # Start an export without waiting, or the running spans would lack their

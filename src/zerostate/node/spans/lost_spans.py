@@ -30,7 +30,6 @@ SILENT_S: Final = 40.0
 MAX_REMEMBERED: Final = 20_000
 """Maximum number of awaited senders, and of exported spans whose owners may still ask."""
 
-MAX_PEERS: Final = 1_024
 
 _KIND_CLIENT: Final = 3
 _KIND_PRODUCER: Final = 4
@@ -67,9 +66,6 @@ class LostSpans:
             MAX_REMEMBERED
         )
         self._taken: BoundedDict[tuple[PeerId, int], None] = BoundedDict(MAX_REMEMBERED)
-        self._unasking: BoundedDict[PeerId, None] = BoundedDict(MAX_PEERS)
-        """Peers of older releases that export to this backend without asking."""
-
         self.has_work = trio.Event()
 
     @property
@@ -94,21 +90,13 @@ class LostSpans:
         self,
         task: CollectedTask,
         author: PeerId,
-        report: pb.TaskSpans,
         span_ids: Iterable[bytes],
     ) -> None:
         """Record a report, after its open spans have become the reporter's snapshot."""
         for span_id in span_ids:
             self._handlers.pop((author, int.from_bytes(span_id)), None)
-        if report.is_exported and not report.asks_first:
-            self._unasking[author] = None
-        elif report.asks_first:
-            self._unasking.pop(author, None)
         reporter = task.reporters[author]
-        reporter.reported_s, reporter.asks_first = (
-            trio.current_time(),
-            report.asks_first,
-        )
+        reporter.reported_s = trio.current_time()
         if reporter.snapshot:
             self._open.setdefault(author, {})[task] = reporter
             self.has_work.set()
@@ -139,29 +127,23 @@ class LostSpans:
             limit_s = SILENT_S if peer_id in connected else DISCONNECTED_S
             return task.root.end_time is not None and now_s - heard_s >= limit_s
 
-        return self._complete(is_due, connected)
+        return self._complete(is_due)
 
     def complete_disconnected(
         self, connected: Container[PeerId]
     ) -> list[ForwardedSpan]:
         """Return the spans of all disconnected peers, because this peer is stopping."""
-        return self._complete(
-            lambda _, peer_id, __: peer_id not in connected, connected
-        )
+        return self._complete(lambda _, peer_id, __: peer_id not in connected)
 
     def _complete(
-        self,
-        is_due: Callable[[CollectedTask, PeerId, float], bool],
-        connected: Container[PeerId],
+        self, is_due: Callable[[CollectedTask, PeerId, float], bool]
     ) -> list[ForwardedSpan]:
         completed: list[ForwardedSpan] = []
         for author, reporters in list(self._open.items()):
             for task, reporter in list(reporters.items()):
                 if is_due(task, author, reporter.reported_s):
                     self._forget(author, task)
-                    # Older releases do not report that they have discarded an open span.
-                    if reporter.asks_first or author not in connected:
-                        completed += self._snapshot(author, reporter)
+                    completed += self._snapshot(author, reporter)
         for key, handler in list(self._handlers.items()):
             if is_due(handler.task, key[0], handler.started_s):
                 del self._handlers[key]
@@ -172,12 +154,9 @@ class LostSpans:
         return completed
 
     def _snapshot(self, author: PeerId, reporter: Reporter) -> Iterator[ForwardedSpan]:
-        if author not in self._unasking:
-            for span, forwarded in zip(
-                reporter.running, reporter.snapshot, strict=True
-            ):
-                self.take(author, span.span_id)
-                yield _abandoned(forwarded)
+        for span, forwarded in zip(reporter.running, reporter.snapshot, strict=True):
+            self.take(author, span.span_id)
+            yield _abandoned(forwarded)
         reporter.retain(lambda _: False)
 
     def _sender(self, author: PeerId, handler: _Handler) -> Iterator[ForwardedSpan]:
@@ -193,7 +172,7 @@ class LostSpans:
             start_time_unix_nano=child.start_time,
             end_time_unix_nano=child.end_time or child.start_time,
         )
-        if author not in self._unasking and not self.is_taken(author, span.span_id):
+        if not self.is_taken(author, span.span_id):
             self.take(author, span.span_id)
             scope, resource = child.origin.scope.name, self._resource_of(author)
             yield _abandoned(ForwardedSpan(resource, scope, span.SerializeToString()))

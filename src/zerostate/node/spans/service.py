@@ -372,7 +372,7 @@ class SpanReturns(SpanExchange):
 
 
 def _taken(response: bytes) -> frozenset[int]:
-    """Return the spans that a requester has exported. Older releases respond with nothing."""
+    """Return the spans that a requester has exported."""
     try:
         return frozenset(pb.TakenSpans.FromString(response).span_ids)
     except DecodeError:

@@ -52,9 +52,6 @@ class Reporter:
     is_exported: bool = False
     """Whether the peer itself exports its spans to the requester's backend."""
 
-    asks_first: bool = False
-    """Whether the peer claims a span before it exports it."""
-
     reported_s: float = 0.0
 
     heartbeat_s: float | None = None

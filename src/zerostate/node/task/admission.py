@@ -43,9 +43,6 @@ class ExecutorTerms:
 
     workers: int
 
-    capacity: int
-    """Maximum number of running and waiting tasks."""
-
     max_unpaid_tasks: int
     """Maximum number of in-progress or unpaid tasks per requester."""
 

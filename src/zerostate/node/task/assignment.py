@@ -24,6 +24,7 @@ from zerostate.errors import (
 from zerostate.execution.signed_manifest import seal_manifest
 from zerostate.ids import GuildId, PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
+from zerostate.node.old_peers import upgrade_message
 from zerostate.node.progress import Progress
 from zerostate.node.storage.pending_tasks import ExpectedTask
 from zerostate.node.submission import TaskFiles
@@ -59,9 +60,6 @@ crowd out those ranked after them.
 MIN_WORTH_WAITING_S: Final = 10.0
 """Run time below which the task of a disconnected executor is reassigned immediately."""
 
-MAX_RELEASED_WALL_S: Final = 600
-"""Maximum ``wall_s`` that executors of earlier releases can parse. They accept a longer
-task, and fail it after the transfer."""
 
 WAKE_INTERVAL_S: Final = 1.0
 
@@ -280,7 +278,7 @@ class Assignments:
         with trio.move_on_after(min(worked_s, DISCONNECT_GRACE_S)):
             await keep_dialling(peers, assignment.executor)
         if assignment.executor in peers.connected():
-            # An executor that has restarted, or runs an earlier release, sends no probe.
+            # An executor that has restarted sends no probe.
             with trio.move_on_after(2 * PROBE_INTERVAL_S):
                 await assignment.heard.wait()
         return assignment.heard.is_set()
@@ -294,6 +292,8 @@ class Assignments:
         *,
         is_backup: bool,
     ) -> Assignment:
+        if bid.is_outdated:
+            raise ManifestError(upgrade_message(bid.executor))
         previous = self._assigned.get(report.task_id)
         if previous is not None and previous.returned.is_set() and not is_backup:
             raise NoExecutorError(f"{previous.executor} reconnected with the result")
@@ -356,14 +356,6 @@ class Assignments:
     async def _on_accept(self, message: Message) -> bytes:
         accept = parse(pb.TaskAccept, message.body)
         assignment = self._assignment_for(accept.task_id, message.author)
-        wall_s = assignment.files.manifest.limits.wall_s
-        if not accept.workers and wall_s > MAX_RELEASED_WALL_S:
-            assignment.accept_error = ManifestError(
-                f"limits.wall_s: {wall_s:,}; this executor runs an earlier release, whose"
-                f" limit is {MAX_RELEASED_WALL_S}"
-            )
-            assignment.responded.set()
-            raise assignment.accept_error
         # Stop accepting the lost executor's result, or the two would race for payment.
         self._lost_assignments.pop(assignment.expected.task_id, None)
         assignment.is_being_accepted = True

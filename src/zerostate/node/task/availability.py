@@ -4,7 +4,7 @@ A requester avoids an executor after its first failure, so its tasks show almost
 a fault. The spans of these checks show its reason and how long it lasts. The requester also
 checks its own link, its relays and its queue, so that a fault of those blames no executor.
 
-Both messages reuse a registered type, because earlier releases end the stream on any other.
+Both messages reuse the type of a task's message, with an empty body.
 """
 
 import math
@@ -312,7 +312,7 @@ class ExecutorChecks:
             executor.claims_loss = False
             await self._peers.request(peer_id, "task_offer", b"")
         except RemoteError as exc:
-            # Earlier releases reject the request. The executor's own text is not repeated.
+            # The executor's own text is not repeated.
             if exc.remote_code == StoreUnavailableError.code:
                 raise StoreUnavailableError(
                     "it claims that its disk is full or unusable"

@@ -19,7 +19,6 @@ from zerostate.ids import PeerId
 from zerostate.node.progress import BufferedProgress
 from zerostate.node.task.assignment_state import AcceptedTask
 from zerostate.node.task.context import RequesterContext
-from zerostate.node.task.cross_checks import repetition
 from zerostate.node.task.executor_selection import ExecutorSelector, Task
 from zerostate.node.task.results import ANNOUNCE_AFTER_S
 from zerostate.p2p.limits import BoundedDict
@@ -73,8 +72,7 @@ class Backups:
     ) -> tuple[AcceptedTask, ZeroStateError | None]:
         """Complete an accepted task; return the deciding execution and its failure, if any."""
         race, job = _Race(task, accepted, {}), task.submission.job
-        # An executor that reports no workers is too old to cancel a task.
-        if job is None or not accepted.assignment.workers:
+        if job is None:
             await self._contend(race, accepted)
         else:
             key = job.job_id, task.files.manifest.module_sha256
@@ -138,12 +136,10 @@ class Backups:
     async def _offer(
         self, race: _Race, among: set[PeerId], offered: set[PeerId]
     ) -> None:
-        task, original = race.task, race.original.assignment
+        task = race.task
         # The task's own report names the original executor until the backup wins.
         report = replace(task.report, executor=None)
         copy = replace(task, report=report, progress=BufferedProgress())
-        if report.checks:  # the result is compared with theirs
-            copy = repetition(copy, original)
         try:
             backup = await self._selector.find_backup(copy, among)
         except ZeroStateError as exc:

@@ -182,12 +182,10 @@ class Auction:
         self._offers[task_id] = offer
         if len(self._offers) > self._limit:
             self._offers.popitem(last=False)
-        # Earlier releases reject other seed versions, and a bid does not depend on it.
-        manifest = files.manifest.model_copy(update={"seed_version": 1})
         body = pb.TaskOffer(
             task_id=task_id,
             guild_id=guild.guild_id,
-            manifest=seal_manifest(self._parts.identity, manifest),
+            manifest=seal_manifest(self._parts.identity, files.manifest),
             input_sha256=files.input_sha256,
             module_bytes=len(files.module),
             input_bytes=len(files.input),

@@ -8,6 +8,7 @@ from typing import Final, Literal, Self, final
 from zerostate.execution.manifest import GIGAFUEL, Manifest, PriceTerms
 from zerostate.execution.manifest_constants import SEED_CAPABILITY
 from zerostate.guild import Member
+from zerostate.guild.membership import MAX_CAPABILITIES
 from zerostate.ids import PeerId
 
 Fault = Literal["capability", "price", "expired"]
@@ -87,6 +88,12 @@ class Bid:
     def is_for_the_task(self) -> bool:
         """Whether this is a response to the task's offer rather than a standing bid."""
         return self.expires_ns is not None
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the executor lacks the capability that it adds to any list with room."""
+        has_room = len(self.capabilities) < MAX_CAPABILITIES
+        return has_room and SEED_CAPABILITY not in self.capabilities
 
     def is_valid(self, now_ns: int) -> bool:
         return self.expires_ns is None or now_ns < self.expires_ns
@@ -176,8 +183,7 @@ def choose(
 def agreed(bid: Bid, manifest: Manifest) -> Manifest:
     """Return `manifest` with the bid's terms, which must be within its own.
 
-    The ``on_failure`` policy is not negotiated, and keeps the requester's value. An
-    executor of an earlier release gets the only seed version that it supports.
+    The ``on_failure`` policy is not negotiated, and keeps the requester's value.
     """
     terms = PriceTerms(
         base=bid.terms.base,
@@ -185,18 +191,7 @@ def agreed(bid: Bid, manifest: Manifest) -> Manifest:
         max_total=bid.terms.max_total,
         on_failure=manifest.price.on_failure,
     )
-    seed_version = manifest.seed_version if SEED_CAPABILITY in bid.capabilities else 1
-    return manifest.model_copy(update={"price": terms, "seed_version": seed_version})
-
-
-def with_seed_of(manifest: Manifest, earlier: Manifest) -> Manifest:
-    """Return `manifest` such that any executor draws the random bytes of `earlier`."""
-    capabilities = manifest.capabilities
-    if earlier.seed_version > 1 and SEED_CAPABILITY not in capabilities:
-        capabilities += (SEED_CAPABILITY,)
-    return manifest.model_copy(
-        update={"seed_version": earlier.seed_version, "capabilities": capabilities}
-    )
+    return manifest.model_copy(update={"price": terms})
 
 
 def fault_of(bid: Bid, manifest: Manifest, now_ns: int) -> Fault | None:

@@ -19,12 +19,8 @@ from zerostate.execution.rerun import (
     overcharge,
     receipt_differences,
 )
-from zerostate.execution.signed_manifest import open_manifest
 from zerostate.execution.tracing import record_rerun
 from zerostate.ids import new_task_id
-from zerostate.node.storage.archive import MANIFEST_NAME, TaskArchive
-from zerostate.node.task.assignment_state import Assignment
-from zerostate.node.task.bids import with_seed_of
 from zerostate.node.task.check_records import Ballot, load_checks, record_check
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.executor_selection import Task
@@ -56,28 +52,6 @@ class Finding(NamedTuple):
 
     may_be_honest: bool = False
     """Whether the executor's engine or host may explain a contradiction."""
-
-
-def repetition(task: Task, assignment: Assignment) -> Task:
-    """Return `task` such that its result is comparable with that of `assignment`."""
-    if task.files.manifest.seed_version == 1:
-        return task
-    earlier = open_manifest(
-        assignment.manifest, requester=assignment.expected.requester
-    )
-    manifest = with_seed_of(task.files.manifest, earlier)
-    return replace(task, files=replace(assignment.files, manifest=manifest))
-
-
-async def after_restart(task: Task, archive: TaskArchive) -> Task:
-    """Return `task` such that its result is comparable with those of its archived checks."""
-    for check in task.report.checks:
-        if sealed := await archive.read(check.receipt.task_id, MANIFEST_NAME):
-            earlier = open_manifest(sealed, requester=check.receipt.requester)
-            files = await task.files.load()
-            manifest = with_seed_of(files.manifest, earlier)
-            return replace(task, files=replace(files, manifest=manifest))
-    return task
 
 
 def tally(

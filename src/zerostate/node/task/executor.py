@@ -32,6 +32,7 @@ from zerostate.execution.runner import TaskOrder
 from zerostate.execution.signed_manifest import manifest_sha256, open_manifest
 from zerostate.ids import GuildId, PeerId, TaskId, TraceIdHex, parse_task_id
 from zerostate.node import messages_pb2 as pb
+from zerostate.node.old_peers import upgrade_message
 from zerostate.node.task.admission import CreditLimiter, RequesterQueue
 from zerostate.node.task.availability import respond_to_checks
 from zerostate.node.task.cancellation import Cancellations
@@ -152,7 +153,7 @@ class Executor:
                 input_bytes=offer.input_bytes,
             )
             # Check capacity last, so that only otherwise acceptable tasks are queued.
-            self._check_capacity(requester, offer.task_id, asks_again=offer.asks_again)
+            self._check_capacity(requester, offer.task_id)
         except (
             ExecutionError,
             PriceError,
@@ -189,12 +190,13 @@ class Executor:
                 f"task {task_id} is already associated with a different trace"
             )
         try:
+            _require_current_release(request, requester)
             self._check_new(task_id)
             self._parts.results.require_free_space()
             self._credit.check(requester)
             stream = self._check_terms(request, requester)
             # Check capacity last, so that only otherwise acceptable tasks are queued.
-            self._check_capacity(requester, task_id, asks_again=request.asks_again)
+            self._check_capacity(requester, task_id)
         except (
             ExecutorBusyError,
             ManifestError,
@@ -244,21 +246,14 @@ class Executor:
                 f"this executor has already signed a receipt for {task_id}"
             )
 
-    def _check_capacity(
-        self, requester: PeerId, task_id: str, *, asks_again: bool
-    ) -> None:
+    def _check_capacity(self, requester: PeerId, task_id: str) -> None:
         """Raise `ExecutorBusyError` if there is no capacity for the task.
 
-        Tasks that will not be retried wait here, up to the capacity. All others wait at
-        their requester, which can then use whichever executor is free first.
+        Tasks wait at their requester, which can then use whichever executor is free first.
         """
         if self.health.is_draining:
             raise ExecutorBusyError(DRAINING)
         in_progress = len(self._in_progress)
-        if not asks_again:
-            if in_progress >= self._parts.terms.capacity:
-                raise ExecutorBusyError(f"{in_progress} tasks are already in progress")
-            return
         free = self._parts.terms.workers - in_progress
         ahead = self._turns.queue_position(requester, task_id, free=free)
         if ahead >= free:
@@ -463,6 +458,12 @@ def _parse_task(kind: type[_Task], message: Message, guild_id: GuildId) -> _Task
             f"message for guild {task.guild_id[:80]!r} was received on {guild_id}"
         )
     return task
+
+
+def _require_current_release(request: pb.TaskRequest, requester: PeerId) -> None:
+    # Such a requester would expect this peer to queue its task.
+    if not request.asks_again:
+        raise ManifestError(upgrade_message(requester))
 
 
 def _parse_request(message: Message, guild_id: GuildId) -> pb.TaskRequest:

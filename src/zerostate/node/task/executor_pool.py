@@ -59,7 +59,7 @@ _logger: Final = logging.getLogger("zerostate.node")
 @dataclass(slots=True)
 class _Executor:
     workers: int = 0
-    """Number of workers; 0 until the executor reports it, which older versions do not."""
+    """Number of workers; 0 until the executor reports it."""
 
     tasks: set[TaskId] = field(default_factory=set)
     failures: int = 0
@@ -305,12 +305,8 @@ class ExecutorPool:
                 self._wake()
 
     def cancel_soon(self, task_id: TaskId, peer_id: PeerId) -> None:
-        """Stop a task on its executor, in the background; best effort.
-
-        Older versions, which report no workers, do not know the message.
-        """
-        executor = self._executors.get(peer_id)
-        if executor and executor.workers and peer_id in self._parts.peers.connected():
+        """Stop a task on its executor, in the background; best effort."""
+        if peer_id in self._parts.peers.connected():
             self._nursery.start_soon(cancel_task, self._parts.peers, task_id, peer_id)
 
     def _candidates(

@@ -18,7 +18,6 @@ from zerostate.errors import (
     UnpaidTasksError,
     ZeroStateError,
 )
-from zerostate.execution.manifest_constants import SEED_CAPABILITY
 from zerostate.guild import EXECUTES, Member, Membership
 from zerostate.ids import GuildId, PeerId, TaskId
 from zerostate.node.progress import BufferedProgress, Progress
@@ -247,10 +246,7 @@ class ExecutorSelector:
             pool.resume(task_id)
 
     def _pool(self, task: Task) -> ExecutorPool | None:
-        # One pool serves all seed versions, or two would lease the same workers.
-        needs = tuple(
-            n for n in task.files.manifest.capabilities if n != SEED_CAPABILITY
-        )
+        needs = task.files.manifest.capabilities
         nursery = self._parts.background
         if task.submission.job is None or nursery is None:
             return None

@@ -14,7 +14,6 @@ from zerostate.errors import (
 )
 from zerostate.node.task.assignment import Assignments
 from zerostate.node.task.assignment_state import AcceptedTask
-from zerostate.node.task.cross_checks import repetition
 from zerostate.node.task.executor_selection import ExecutorSelector, Task
 
 
@@ -45,8 +44,6 @@ async def find_another(
         task.submission, members=members, waits_for_absent=True, failed_on=failed_on
     )
     retry = replace(task, submission=submission)
-    if task.report.checks:  # the next result is compared with theirs
-        retry = repetition(retry, failed.assignment)
     assignment = assignments.allow_late_result(failed.assignment)
     if isinstance(cause, SpotCheckError):
         assignments.stop_expecting(assignment)

@@ -46,10 +46,6 @@ PREVIEW_BYTES: Final = 256
 MAX_MESSAGE_CHARS: Final = 1_000
 """Maximum length of an executor's message, enough for all problems of a manifest."""
 
-_OLD_SEED_WARNING: Final = (
-    "an executor of an earlier release takes part, so random bytes do not depend on the"
-    " arguments or variables; to exclude it, require the capability seed-2 in the manifest"
-)
 
 _NO_RESPONSE_ERRORS: Final = (PeerLostError, PeerUnreachableError, RequestTimeoutError)
 
@@ -180,7 +176,6 @@ class TaskReport:
     is_outstanding: bool = False
     """Whether an executor has accepted the task and may still send its result."""
     is_in_job: bool = False
-    has_old_seed: bool = False
     spot_check: str | None = None
     """The verdict of the last spot check."""
     spot_check_reason: str = ""
@@ -233,7 +228,6 @@ class TaskReport:
             **({"unreproduced": unreproduced} if unreproduced else {}),
             **({"spot_check": check} if self.spot_check or self.checks else {}),
             **({"unchecked": self.unchecked_reason} if self.unchecked_reason else {}),
-            **({"warning": _OLD_SEED_WARNING} if self.has_old_seed else {}),
             "trace_id": self.trace_id,
             "task": {
                 "id": self.task_id,

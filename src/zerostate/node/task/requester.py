@@ -42,7 +42,6 @@ from zerostate.node.task.backups import Backups
 from zerostate.node.task.check_records import Ballot, load_checks
 from zerostate.node.task.completion import TaskCompletion
 from zerostate.node.task.context import RequesterContext
-from zerostate.node.task.cross_checks import after_restart
 from zerostate.node.task.executor_selection import ExecutorSelector, Task
 from zerostate.node.task.failover import find_another
 from zerostate.node.task.late_results import LateResults
@@ -326,8 +325,7 @@ class Requester:
         pending = self._parts.pending.get(task.report.task_id)
         reassign = partial(find_another, self._selector, self._assignments, task)
         if pending is None or pending.expected is None:
-            first = await after_restart(task, self._parts.archive)
-            accepted = await self._selector.find(first)
+            accepted = await self._selector.find(task)
         else:
             task.report.executor = pending.expected.executor
             task.report.is_outstanding = True
@@ -400,8 +398,6 @@ class Requester:
                 if self._checker is not None:
                     run = partial(self._run_check, accepted)
                     await self._checker.check(assignment, result, task, run)
-                seed_version = assignment.files.manifest.seed_version
-                report.has_old_seed = seed_version < task.files.manifest.seed_version
                 await self._take(result, assignment, report, within)
         except SpotCheckDisputeError:
             raise  # either executor may be honest, so their histories do not change

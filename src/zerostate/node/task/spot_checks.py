@@ -46,7 +46,6 @@ from zerostate.node.task.cross_checks import (
     CrossChecker,
     Finding,
     RunCheck,
-    repetition,
 )
 from zerostate.node.task.executor_selection import Task
 from zerostate.node.task.proof import check_receipt
@@ -297,8 +296,8 @@ class SpotChecker:
                 record_rerun(span, "undecided")
             return Finding("undecided", (reason,))
         if not self._is_local(task):
-            terms, again = assignment.files.manifest.price, repetition(task, assignment)
-            return await self._cross.check(receipt, terms, again, run)
+            terms = assignment.files.manifest.price
+            return await self._cross.check(receipt, terms, task, run)
         try:
             async with self._slots:
                 return await verify_by_rerun(

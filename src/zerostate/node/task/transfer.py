@@ -14,7 +14,6 @@ from google.protobuf.message import DecodeError
 from google.protobuf.message import Message as ProtobufMessage
 
 from zerostate.errors import (
-    MessageTooLargeError,
     PeerLostError,
     PeerUnreachableError,
     WireError,
@@ -33,11 +32,9 @@ CHUNK_BYTES: Final = 1 << 20
 CHUNK_TIMEOUT_S: Final = 30.0
 """Timeout per chunk: 1 MiB at 0.3 Mbit/s."""
 
-MAX_UNCHUNKED_INPUT_BYTES: Final = 15 << 20
-"""Maximum payload for a peer without chunking support; messages are limited to 16 MiB."""
 
 MAX_UNCHUNKED_OUTPUT_BYTES: Final = 8 << 20
-"""Maximum output sent in a single message: the output limit of the first release."""
+"""Maximum output sent in a single message, which is limited to 16 MiB."""
 
 MAX_NAMES_BYTES: Final = 16 << 20
 """Maximum overhead of a file bundle, excluding file contents."""
@@ -80,18 +77,12 @@ def input_for(accept: pb.TaskAccept, files: TaskFiles) -> pb.TaskInput:
     """Build the response to ``task_accept``: the entire module and input, or one chunk.
 
     Raises:
-        MessageTooLargeError: The task needs chunking, which the executor does not support.
         WireError: The offset is out of range.
     """
     module, task_input, offset = files.module, files.input, accept.offset
     total_bytes = len(module) + len(task_input)
-    if total_bytes <= (CHUNK_BYTES if accept.in_pieces else MAX_UNCHUNKED_INPUT_BYTES):
+    if total_bytes <= CHUNK_BYTES:
         return pb.TaskInput(module=module, input=task_input)
-    if not accept.in_pieces:
-        raise MessageTooLargeError(
-            f"module and input have {total_bytes} bytes; without in_pieces the limit is"
-            f" {MAX_UNCHUNKED_INPUT_BYTES}"
-        )
     if offset >= total_bytes:
         raise WireError(
             f"chunk offset {offset} is out of range for {total_bytes} bytes"
@@ -188,8 +179,7 @@ def split_result(result: pb.TaskResult) -> list[pb.TaskResult]:
     """Split `result` into output chunks, followed by a final message with the other fields.
 
     The chunked field is `output`, or `stdout` for a failed task. Up to
-    `MAX_UNCHUNKED_OUTPUT_BYTES`, a single message is used, for compatibility with peers without
-    chunking support.
+    `MAX_UNCHUNKED_OUTPUT_BYTES`, a single message is used.
     """
     name = "output" if result.outcome == "ok" else "stdout"
     data: bytes = getattr(result, name)

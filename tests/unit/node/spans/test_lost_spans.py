@@ -190,19 +190,6 @@ async def test_executor_exports_a_held_span_if_the_requester_never_returns(
         assert len(execution.executions("bob")) == 1
 
 
-@pytest.mark.parametrize(("is_exported", "completed"), [(True, 0), (False, 1)])
-async def test_span_of_an_older_release_is_completed_unless_it_shares_the_backend(
-    is_exported, completed, autojump_clock
-):
-    async with open_scene() as scene:
-        await scene.start_task()
-        await scene.send(running=[scene.span()], is_exported=is_exported)
-        await scene.alice.node.disconnect(scene.bob.node.peer_id)
-        await trio.sleep(LOST_S)
-
-        assert len(scene.returned()) == completed
-
-
 async def test_span_is_not_completed_while_its_task_runs(autojump_clock):
     async with open_scene() as scene:
         await scene.start_task()
@@ -220,7 +207,7 @@ async def test_claimed_span_is_left_to_its_owner(autojump_clock):
     async with open_scene() as scene:
         await scene.start_task()
         span = scene.span()
-        await scene.send(running=[span], is_exported=True, asks_first=True)
+        await scene.send(running=[span], is_exported=True)
         claim = pb.ReturnedSpans(claims=[int.from_bytes(span.span_id)])
         await scene.send_body(claim.SerializeToString())
         await scene.alice.node.disconnect(scene.bob.node.peer_id)

@@ -91,7 +91,9 @@ class Scene:
 
         report = {"task_id": TASK, "finished": encode(spans)}
         report["running"] = encode(running)
-        body = pb.ReturnedSpans(tasks=[report | fields]).SerializeToString()
+        body = pb.ReturnedSpans(
+            tasks=[report | {"asks_first": True} | fields]
+        ).SerializeToString()
         await self.send_body(body, by=by)
 
     async def send_body(self, body, *, by=None):

@@ -36,7 +36,6 @@ TERMS = ExecutorTerms(
     max_wall_s=30.0,
     max_memory_bytes=64 << 20,
     workers=1,
-    capacity=1,
     max_unpaid_tasks=1,
 )
 

@@ -123,16 +123,23 @@ async def test_task_is_aborted_when_guild_ends(harness, autojump_clock):
 
 
 async def test_retrying_requester_is_declined_until_worker_is_free(autojump_clock):
-    async with open_executor(replace(TERMS, capacity=5)) as harness:
+    async with open_executor(TERMS) as harness:
         harness.runner.takes_s = 105
         await harness.send()
 
-        assert (await harness.offer()).refusal == ""
-        assert (await harness.offer(asks_again=True)).refusal == "executor_busy"
+        assert (await harness.offer()).refusal == "executor_busy"
         await trio.sleep(10)
         called = harness.bids.pop()
         assert called == pb.TaskBid(task_id=harness.task_id, has_room=True)
-        assert (await harness.offer(asks_again=True)).refusal == ""
+        assert (await harness.offer()).refusal == ""
+
+
+async def test_requester_of_an_old_release_is_told_to_upgrade(harness, autojump_clock):
+    await harness.send(asks_again=False)
+
+    [(_, result)] = harness.results
+    assert result.message.endswith("before 0.8.0; upgrade that peer")
+    assert not result.receipt
 
 
 async def test_input_with_wrong_hash_is_not_executed(harness, autojump_clock):
@@ -330,7 +337,7 @@ async def test_payment_restores_credit(harness, autojump_clock):
 
 
 async def test_running_task_counts_against_credit(autojump_clock):
-    async with open_executor(replace(TERMS, capacity=5)) as harness:
+    async with open_executor(replace(TERMS, workers=5)) as harness:
         await owing(harness, 2)
         harness.runner.takes_s = 150
         await harness.send(manifest=manifest())
@@ -342,7 +349,7 @@ async def test_running_task_counts_against_credit(autojump_clock):
 
 
 async def test_free_tasks_do_not_count_against_credit(autojump_clock):
-    async with open_executor(replace(TERMS, capacity=5, price=None)) as harness:
+    async with open_executor(replace(TERMS, workers=5, price=None)) as harness:
         await owing(harness, 2)
         harness.runner.takes_s = 150
         free = manifest(base=0, per_gigafuel=0, max_total=0)

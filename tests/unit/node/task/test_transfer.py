@@ -5,7 +5,6 @@ import pytest
 import trio
 
 from zerostate.errors import (
-    MessageTooLargeError,
     PeerLostError,
     PeerUnreachableError,
     WireError,
@@ -16,7 +15,6 @@ from zerostate.node.submission import MAX_TASK_BYTES
 from zerostate.node.task.transfer import (
     CHUNK_BYTES,
     MAX_NAMES_BYTES,
-    MAX_UNCHUNKED_INPUT_BYTES,
     MAX_UNCHUNKED_OUTPUT_BYTES,
     RECONNECT_GRACE_S,
     OutputAssembler,
@@ -121,18 +119,6 @@ async def test_fetch_accepts_unchunked_response():
     files = random_bytes(3 * CHUNK_BYTES), random_bytes(CHUNK_BYTES, seed=1)
     unchunked = pb.TaskInput(module=files[0], input=files[1])
     assert await Requester(*files, unchunked).fetch() == files
-
-
-def test_executor_without_chunking_gets_single_message_up_to_limit():
-    files = SimpleNamespace(
-        module=random_bytes(MAX_UNCHUNKED_INPUT_BYTES - 1), input=b"i"
-    )
-    assert input_for(pb.TaskAccept(), files).module == files.module
-    files.input = b"in"
-    with pytest.raises(
-        MessageTooLargeError, match=f"the limit is {MAX_UNCHUNKED_INPUT_BYTES}"
-    ):
-        input_for(pb.TaskAccept(), files)
 
 
 @pytest.mark.parametrize("piece", [b"", b"1234567890"])
