@@ -3,9 +3,9 @@
     python tools/release/make_released_data.py COMMIT
 
 Runs the code of COMMIT through the scenarios in released_*.py, with the
-dependencies of the current environment. Writes to tests/data/released/COMMIT:
+dependencies of the current environment. Replaces tests/data/released/public-surface.txt,
+and writes to tests/data/released/COMMIT:
 
-    public-surface.txt    names, signatures, commands, routes (tools/release/public_surface.py)
     facts.json            creation time, and what tests must find in the data
     responses.json.gz     the release's API responses for the stored data
     alice, bob, tower     data directories of two peers and a watchtower
@@ -95,7 +95,7 @@ def _generate(release: Installation, target: Path) -> None:
         if path.is_file() and path.stat().st_size > MAX_UNCOMPRESSED_BYTES:
             _write_gzip(path, path.read_bytes())
             path.unlink()
-    (target / "public-surface.txt").write_text(surface)
+    (target.parent / "public-surface.txt").write_text(surface)
     (target / "facts.json").write_text(json.dumps(facts, indent=1) + "\n")
     _write_gzip(target / "responses.json", json.dumps(responses).encode())
     _write_gzip(target / "incidents.json", json.dumps(incidents).encode())
