@@ -32,13 +32,14 @@ from benchmarks.accuracy.virtual_stack import VirtualClock
 from zerostate.stack import otlp
 from zerostate.stack.alerts import Alerting, WatchedRules
 from zerostate.stack.alerts.topics import News
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.sources import Journals, Sources
 from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.incidents.listing import IncidentListing
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store import DurableStore
 from zerostate.stack.triage.store import TriageStore
 
 HOUR_S = 3600

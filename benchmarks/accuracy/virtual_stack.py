@@ -15,10 +15,11 @@ from zerostate.stack.alerts import Alerting, WatchedRules
 from zerostate.stack.alerts.notifications import INCIDENT, NAME_LABEL
 from zerostate.stack.alerts.topics import News
 from zerostate.stack.app.stored_analyses import StoredAnalyses
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.otlp.running_reports import split_heartbeats
 from zerostate.stack.running import Maintenance, RunningIntake, RunningSpans
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store import DurableStore
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.triage.store import TriageStore
 from zerostate.units import NS_PER_S

@@ -35,8 +35,9 @@ from opentelemetry.sdk.trace.sampling import ParentBased as SdkParentBased
 from opentelemetry.trace import NoOpTracer, Tracer
 
 from zerostate.telemetry.export.ledger import SpanLedger
-from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
 from zerostate.telemetry.recorder.encode import SpanEncoder
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sampling import AlwaysOff, AlwaysOn, ParentBased, Sampler
 from zerostate.telemetry.sanitising import SanitiseConfig, build_sanitiser
 

@@ -18,7 +18,8 @@ import numpy as np
 
 from zerostate.telemetry.export import SpanLedger
 from zerostate.telemetry.profiling import StackSampler
-from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sampling import AlwaysOn
 from zerostate.trace_analysis.timing.profiles import decode_profile
 

@@ -41,7 +41,7 @@ from benchmarks.support.servers import (
     running_stack,
 )
 from benchmarks.support.workloads import Recording, Workload
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store.segments.write.memtable import Memtable
 
 RECORDED = Recording()

@@ -9,7 +9,6 @@ is imported before pytest starts.
 
 from typing import TYPE_CHECKING
 
-from zerostate import _compat
 from zerostate.compiled import finder
 
 if TYPE_CHECKING:
@@ -23,7 +22,6 @@ __all__ = ["TelemetryConfig", "TelemetryHandle", "__version__", "init_tracer"]
 
 
 finder.install()
-_compat.install()
 
 
 def __getattr__(name: str) -> object:

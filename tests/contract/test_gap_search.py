@@ -11,7 +11,7 @@ from kit.stack.spans import T0_NS
 from zerostate.stack.api.native.gaps import gaps_route
 from zerostate.stack.gaps import search
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import SpanPage
+from zerostate.stack.store.model.records import SpanPage
 
 STATUS = "http.response.status_code"
 GET = {"http.request.method": "GET", "url.path": "/items/1", STATUS: 200}

@@ -1,7 +1,8 @@
 """Running spans merged with the spans of every store."""
 
 from kit.stack.spans import batch, of_service, span, span_id, trace_id
-from zerostate.stack.running import LiveReader, RunningSpans
+from zerostate.stack.running import RunningSpans
+from zerostate.stack.running.readers import LiveReader
 from zerostate.stack.running.table import SpanReport
 from zerostate.testing import FakeClock
 

@@ -8,7 +8,7 @@ import pytest
 
 from kit.stack.logs import log_request, text_record
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import ValueMap
 from zerostate.stack.otlp.protobuf_encode import encode_value
 from zerostate.stack.store import DurableStore, LogQuery, TagCondition, log_context

@@ -35,7 +35,7 @@ from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.api.tempo.metrics import MetricsApi
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store import DurableStore
 from zerostate.testing import FakeClock
 

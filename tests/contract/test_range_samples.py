@@ -9,10 +9,11 @@ import pytest
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
 from zerostate.cli.stack.comparison import table
 from zerostate.clock import SystemClock
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.comparison import compare
 from zerostate.stack.comparison.self_time import sample_self_times_ns
 from zerostate.stack.selection.span_set import SpanSet
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store import DurableStore
 from zerostate.stack.store.clickhouse import table as clickhouse_table
 from zerostate.stack.store.clickhouse.store import ClickHouseStore
 from zerostate.stack.store.queries import range_sample

@@ -12,9 +12,10 @@ import pytest
 
 from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.server.memory_budget import MEMORY
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store import DurableStore
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities import window_sample
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet

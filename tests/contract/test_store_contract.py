@@ -7,13 +7,8 @@ import pytest
 
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trace_id
 from zerostate.stack.otlp import Event, Link, SpanKind, ValueMap
-from zerostate.stack.store import (
-    Dependency,
-    Operation,
-    TagCondition,
-    TraceLink,
-    TraceQuery,
-)
+from zerostate.stack.store import Dependency, TagCondition, TraceQuery
+from zerostate.stack.store.model.records import Operation, TraceLink
 
 _OPTED_OUT = {
     "clickhouse": {

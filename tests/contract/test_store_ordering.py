@@ -6,7 +6,8 @@ import pytest
 
 from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import ServiceSpans, TraceQuery, summary_of
+from zerostate.stack.store import TraceQuery, summary_of
+from zerostate.stack.store.model.records import ServiceSpans
 from zerostate.stack.traceql import parse
 
 _BATCH = batch(

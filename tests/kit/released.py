@@ -18,7 +18,8 @@ from zerostate.node.app import open_layers
 from zerostate.node.config import NodeConfig
 from zerostate.node.storage.data_dir import IDENTITY_NAME
 from zerostate.node.storage.identity import load_or_create
-from zerostate.payment.devchain import load_genesis, serve_devchain
+from zerostate.payment.devchain import serve_devchain
+from zerostate.payment.devchain.chain import load_genesis
 from zerostate.stack.__main__ import main as stack_main
 from zerostate.testing import SpanRecorder
 from zerostate.testing.network import MemoryNetwork

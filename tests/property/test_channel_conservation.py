@@ -35,7 +35,7 @@ from zerostate.payment.contract import (
     peer_hash,
     withdrawal_digest,
 )
-from zerostate.payment.devchain import DevChain, Genesis
+from zerostate.payment.devchain.chain import DevChain, Genesis
 from zerostate.payment.devchain.execution import Call, call
 from zerostate.payment.devchain.keyvalue import SqliteKeyValueStore
 from zerostate.payment.devchain.methods import dispatch

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import SpanKind, ValueMap
 from zerostate.stack.store import DurableStore, SeriesQuery
 from zerostate.stack.store.evaluation.series import MAX_LABEL_CHARS

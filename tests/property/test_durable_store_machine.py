@@ -17,7 +17,7 @@ from hypothesis.stateful import (
 
 from kit.stack.stores import file_size_limit, numbers, one
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store import DurableStore
 from zerostate.testing import FakeClock
 from zerostate.units import NS_PER_S

@@ -30,8 +30,9 @@ from opentelemetry.trace import (
 
 from kit.plain_modules import plain_modules
 from zerostate.telemetry.export.ledger import SpanLedger
-from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
 from zerostate.telemetry.recorder.encode import SpanEncoder
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sampling import AlwaysOn, ParentBased
 
 PLAIN = plain_modules()[SpanEncoder.__module__]

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from kit.stack.logs import log_request, text_record
 from kit.stack.otlp_strategies import requests
 from kit.stack.stores import numbers, one, with_store
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import encode_protobuf
 from zerostate.stack.store.model.logs import LogQuery
 from zerostate.stack.store.segments.format.parquet import from_parquet, to_parquet

@@ -18,7 +18,8 @@ from kit.stack.span_strategies import (
 )
 from kit.stack.spans import of_service, span
 from zerostate.stack.otlp import SpanKind, encode_protobuf
-from zerostate.stack.store import MetricsQuery, Operation, TraceQuery
+from zerostate.stack.store import MetricsQuery, TraceQuery
+from zerostate.stack.store.model.records import Operation
 from zerostate.stack.store.queries import links_and_dependencies
 from zerostate.stack.store.queries.search import Search
 from zerostate.stack.store.queries.span_search import find_spans

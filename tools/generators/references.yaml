@@ -1,5 +1,5 @@
 # Input of generate_references.py. A module that is named here becomes public (see
-# public_surface.py), so use released import paths.
+# public_surface.py).
 introductions:
   config: |
     Every settings class, with the types and defaults of its fields. A field whose default is `None` also accepts it.
@@ -26,8 +26,7 @@ introductions:
     A function without a return type returns `None`, except that a `trace_*` method returns a context manager that
     yields the linked span. The value of a `StrEnum` member is its name in lower case.
 
-    Any other name that a release exported or documented keeps working under its released
-    import path, but is not meant for new code. Everything else is internal and may change.
+    Names that the manual does not show are internal, and may change.
 
 command_notes:
   zerostate run: Its [options](run.md#options) are described with its rules.
@@ -137,7 +136,6 @@ variables:
     ZEROSTATE_INPUT: ["", "Set for the program of a job's task, in the sandbox: the name of its input."]
     ZEROSTATE_PAYMENT_PASSPHRASE: ["", "Passphrase of the payment key, if no passphrase file is configured."]
     ZEROSTATE_COMPILED: ["", "`0` disables the compiled modules and runs their Python source instead."]
-    ZEROSTATE_PARENT_PID: ["", "Obsolete; accepted and ignored."]
     OTEL_RESOURCE: ["", "Fallback for `OTEL_RESOURCE_ATTRIBUTES` in the `env` detector of `resourcedetection`, as in the Collector."]
   "Tracing library: general":
     OTEL_SDK_DISABLED: TelemetryConfig

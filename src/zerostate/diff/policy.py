@@ -2,20 +2,19 @@
 
 import re
 import tomllib
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
 from zerostate._base.settings_file import no_such_setting, read_text
-from zerostate.diff.released_statements import released_statements
 from zerostate.errors import ConfigError
 from zerostate.trace_analysis.findings.finding import FindingKind
 from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.trace_analysis.reading.statements.folding import fold_repetitions
 from zerostate.trace_analysis.runs.differences import Change, ChangeKind, Difference
-from zerostate.trace_analysis.runs.executions import Operation, Run
+from zerostate.trace_analysis.runs.executions import Operation
 
 MIN_ITERATIONS: Final = 2
 """A new loop counts as N+1 from this many calls, because tests have little data."""
@@ -37,19 +36,11 @@ class Policy:
     ignore_statements: Sequence[str] = ()
     ignore_paths: Sequence[str] = ()
 
-    def apply(self, result: Difference, runs: Iterable[Run] = ()) -> None:
+    def apply(self, result: Difference) -> None:
         """Remove the ignored changes, and unmark the regressions that do not fail the check."""
-        changed = {operation for operation, own in result.changes.items() if own}
-        former = released_statements(runs, changed) if self.ignore_statements else {}
         ignored = 0
         for operation, changes in result.changes.items():
-            kept = [
-                each
-                for each in changes
-                if not self._ignores(
-                    operation, each, former.get((operation, each.subject), ())
-                )
-            ]
+            kept = [each for each in changes if not self._ignores(operation, each)]
             ignored += sum(e.is_regression for e in changes if e not in kept)
             changes[:] = (
                 replace(each, is_regression=False)
@@ -61,9 +52,7 @@ class Policy:
             noun = "regression" if ignored == 1 else "regressions"
             result.notes.append(f"pyproject.toml ignores {ignored:,} {noun}.")
 
-    def _ignores(
-        self, operation: Operation, change: Change, former_texts: Iterable[str]
-    ) -> bool:
+    def _ignores(self, operation: Operation, change: Change) -> bool:
         places = filter(
             None, map(_PLACE.fullmatch, (change.location, *change.frames[:1]))
         )
@@ -71,12 +60,11 @@ class Policy:
         if not operation.service:
             names += _names_of_test(operation.name)
         return any(
-            # Earlier reports showed casts and repetitions, which users have pasted.
+            # A pattern may be pasted from a query log, with its casts and repetitions.
             _contains(statement, pattern)
             or _contains(statement, fold_repetitions(pattern))
             for pattern in self.ignore_statements
-            for text in (change.subject, *former_texts)
-            for statement in (text, readable_name(text))
+            for statement in (change.subject, readable_name(change.subject))
         ) or any(
             _is_within(name, pattern) for name in names for pattern in self.ignore_paths
         )

@@ -90,7 +90,7 @@ async def compare_runs(
 
         for operation, change in time_changes(runs, old, new):
             result.changes[operation].append(change)
-    policy.apply(result, runs)
+    policy.apply(result)
     if untraced and result.regressions:
         raise ConfigError(untraced)
     if untraced:

@@ -58,8 +58,7 @@ class ChannelManager(ChannelHandlers):
     counterparty may have received a cancelled operation; retry it to complete it.
     """
 
-    def __init__(self, means: ChannelContext) -> None:
-        ctx = means  # `means` is the released parameter name
+    def __init__(self, ctx: ChannelContext) -> None:
         super().__init__(ctx)
         self._watchtowers: Final = WatchtowerFeed(
             ctx.ledger, ctx.party.config.watchtowers

@@ -7,10 +7,6 @@ See `zerostate.telemetry.export` for exporters and vendor presets,
 `zerostate.telemetry.sampling` for samplers and `zerostate.telemetry.logs` for logging.
 """
 
-import typing as _typing
-
-from zerostate import _compat
-
 try:
     # The imports below need this name; if it is missing, OpenTelemetry is too old.
     from opentelemetry.util.types import AnyValue as _AnyValue  # noqa: F401  # see above
@@ -83,7 +79,3 @@ __all__ = [
     "with_remote_span",
     "with_task_id",
 ]
-
-# A visible __getattr__ would hide misspelt names from type checkers.
-if not _typing.TYPE_CHECKING:
-    __getattr__ = _compat.alias_getattr(__name__)

@@ -20,10 +20,8 @@ from opentelemetry.util.types import AttributeValue
 
 from zerostate.semconv.spans import SpanSpec
 from zerostate.telemetry.outcome import (
-    MAX_MESSAGE_CHARS,
     error_type,
     first_failure,
-    record_error,
 )
 from zerostate.telemetry.provider import span_if_off
 from zerostate.telemetry.sharing import ObservedProvider
@@ -34,11 +32,9 @@ from zerostate.telemetry.span_context_manager import (
 )
 
 __all__ = [
-    "MAX_MESSAGE_CHARS",
     "LayerTracer",
     "error_type",
     "first_failure",
-    "record_error",
 ]
 
 

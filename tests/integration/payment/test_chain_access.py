@@ -23,7 +23,8 @@ from zerostate.errors import (
 )
 from zerostate.evidence.ethereum import EthAddress, EthKey
 from zerostate.payment.chain.account import open_chain
-from zerostate.payment.devchain import Genesis, serve_devchain
+from zerostate.payment.devchain import serve_devchain
+from zerostate.payment.devchain.chain import Genesis
 from zerostate.units import Minor
 
 KEY = EthKey(b"\x0c" * 32)

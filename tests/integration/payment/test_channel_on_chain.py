@@ -6,11 +6,10 @@ from zerostate.payment.chain import (
     ChannelStatus,
     Claimed,
     Closing,
-    Deposited,
-    Opened,
     Settled,
     Withdrawn,
 )
+from zerostate.payment.chain.model import Deposited, Opened
 from zerostate.payment.contract import CosignedState
 from zerostate.units import Minor
 

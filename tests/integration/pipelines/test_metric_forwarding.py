@@ -10,7 +10,8 @@ from kit.export.receiver import Receiver
 from kit.stack.memory_store import MemoryStore
 from kit.stack.metrics import metric_request, point
 from zerostate.stack.otlp.metric_points import decode_points
-from zerostate.stack.pipelines import Pipelines, parse_configuration
+from zerostate.stack.pipelines import Pipelines
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 
 GUIDE = Path(__file__).parents[3] / "docs/operate/pipelines.md"
 

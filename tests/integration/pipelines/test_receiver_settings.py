@@ -14,7 +14,7 @@ from kit.stack.pipelines import request
 from kit.stack.processors import items_in
 from zerostate.stack.__main__ import main
 from zerostate.stack.otlp import Span
-from zerostate.stack.pipelines import parse_configuration
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.pipelines.exporters.otlp_grpc import GrpcSender
 from zerostate.stack.pipelines.exporters.otlp_http import HttpSender
 from zerostate.stack.pipelines.exporters.sending import PermanentError, RetryableError

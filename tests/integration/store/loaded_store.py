@@ -15,7 +15,7 @@ import pyarrow.dataset  # noqa: F401  # which each fork would otherwise import
 
 from kit.processes.killable import start
 from kit.stack.stores import one
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store import DurableStore
 
 SENDERS = 8

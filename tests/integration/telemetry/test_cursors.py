@@ -9,7 +9,8 @@ import pytest
 from kit.systems import needs_module
 from zerostate.telemetry.export.ledger import SpanLedger
 from zerostate.telemetry.program import cursors, fetching
-from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sampling import AlwaysOff, AlwaysOn, ParentBased
 
 pytestmark = needs_module("opentelemetry.instrumentation.dbapi")

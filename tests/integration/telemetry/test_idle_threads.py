@@ -12,7 +12,8 @@ from kit.export.fakes import FakeTarget, FakeTransport, Limits, destination, put
 from zerostate.telemetry.export import SpanLedger
 from zerostate.telemetry.export.drop_report import REPORT_EVERY_S
 from zerostate.telemetry.profiling import StackSampler, sampler
-from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.running_spans import running
 from zerostate.telemetry.runtime import native
 from zerostate.telemetry.sampling import AlwaysOn

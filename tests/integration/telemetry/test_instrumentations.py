@@ -13,8 +13,9 @@ from opentelemetry.trace import SpanKind, StatusCode
 
 from kit.systems import needs_module
 from zerostate.telemetry.export.ledger import SpanLedger
-from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
 from zerostate.telemetry.recorder.encode import SpanEncoder
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sampling import AlwaysOn, ParentBased
 
 TRACEPARENT = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01"

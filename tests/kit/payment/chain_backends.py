@@ -12,7 +12,8 @@ from pathlib import Path
 from interop.anvil_node import anvil_program, running_anvil
 from zerostate.clock import SystemClock
 from zerostate.evidence.ethereum import EthAddress, EthKey
-from zerostate.payment.devchain import Genesis, serve_devchain
+from zerostate.payment.devchain import serve_devchain
+from zerostate.payment.devchain.chain import Genesis
 
 BACKENDS = ("embedded", "anvil")
 FUNDS = 10**18

@@ -11,12 +11,11 @@ from zerostate.payment.chain import (
     ChannelStatus,
     Claimed,
     Closing,
-    Deposited,
     OnChainChannel,
-    Opened,
     Settled,
     Withdrawn,
 )
+from zerostate.payment.chain.model import Deposited, Opened
 from zerostate.payment.contract import (
     CosignedState,
     FinalState,

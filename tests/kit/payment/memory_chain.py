@@ -19,12 +19,11 @@ from zerostate.payment.chain import (
     BlockHash,
     BlockRef,
     ChainEvent,
-    EventPage,
-    Head,
     OnChainChannel,
     TxHash,
     TxReceipt,
 )
+from zerostate.payment.chain.model import EventPage, Head
 from zerostate.payment.contract import CosignedState, FinalState, Withdrawal
 from zerostate.units import Minor
 

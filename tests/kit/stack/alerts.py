@@ -7,7 +7,8 @@ from zerostate.stack.alerts.alerting import Alerting
 from zerostate.stack.alerts.rules import RulesFile, parse_rules
 from zerostate.stack.alerts.transports.failures import UnreachableError
 from zerostate.stack.alerts.watched_file import WatchedRules
-from zerostate.stack.store import MetricSeries, SeriesPage, SeriesQuery
+from zerostate.stack.store import SeriesPage, SeriesQuery
+from zerostate.stack.store.model.records import MetricSeries
 from zerostate.testing import FakeClock
 
 RULES = """

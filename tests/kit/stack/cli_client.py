@@ -10,7 +10,7 @@ from starlette.applications import Starlette
 from kit.stack.response_schemas import checked_client
 from kit.stack.temp_store import async_temporary_store
 from zerostate.cli.query import QueryClient
-from zerostate.stack.alerts import AlertsApi
+from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.native.logs import LogsApi
 from zerostate.stack.api.native.trace.error_origin import ErrorOriginApi
 from zerostate.stack.api.routes import query_routes

@@ -13,10 +13,11 @@ from unittest.mock import patch
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import T0_NS
 from zerostate.stack.analyses import Analyses
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.derived.data import DerivedData
 from zerostate.stack.derived.database import INCIDENTS_FILE, Database
 from zerostate.stack.derived.sources import Journals, Sources
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store import DurableStore
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.capabilities.journal import Journal
 from zerostate.stack.triage.store import TriageStore

@@ -15,7 +15,7 @@ from zerostate.stack.alerts.topics import News
 from zerostate.stack.alerts.transports.failures import UnreachableError
 from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.native.silences import SilencesApi
-from zerostate.stack.store import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store.logged_exceptions import with_logged_exceptions
 from zerostate.stack.triage.store import TriageStore
 from zerostate.stack.ui import AccessGuard

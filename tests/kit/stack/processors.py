@@ -15,7 +15,8 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 
 from kit.stack.memory_store import MemoryStore
 from zerostate.stack.otlp.attribute_changes import parse_request
-from zerostate.stack.pipelines import Pipelines, parse_configuration
+from zerostate.stack.pipelines import Pipelines
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.pipelines.ottl.values import write_map, write_value
 
 STATES = (

@@ -10,7 +10,7 @@ import pytest
 
 from kit.stack.spans import batch, of_service, span
 from zerostate.clock import Clock
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store import DurableStore, TraceQuery
 

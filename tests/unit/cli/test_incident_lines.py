@@ -13,7 +13,6 @@ _RELEASED = {
     "enoughData": True,
     "sparseServices": [],
     "analysedMinutes": 5,
-    "screenedMinutes": 0,
     "complete": True,
     "notice": "",
 }

@@ -4,7 +4,8 @@ import pytest
 
 from zerostate.telemetry.export.ledger import SpanLedger
 from zerostate.telemetry.program.client_spans import YieldingProvider
-from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sampling import AlwaysOff, AlwaysOn, ParentBased
 
 

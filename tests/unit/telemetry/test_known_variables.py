@@ -35,7 +35,7 @@ def test_every_variable_in_source_is_listed() -> None:
     sdk_variables |= {name for name in named if "_METRIC" in name and "OTEL_" in name}
     assert named - sdk_variables <= KNOWN_VARIABLES
     # Obsolete, but older programs may still set it.
-    assert KNOWN_VARIABLES - named == {"ZEROSTATE_PARENT_PID"}
+    assert KNOWN_VARIABLES - named == set()
 
 
 @pytest.mark.parametrize(

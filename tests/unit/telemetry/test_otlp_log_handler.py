@@ -28,7 +28,8 @@ from zerostate.telemetry.export.batch import (
 from zerostate.telemetry.log_export.escaped_errors import note_escaped
 from zerostate.telemetry.log_export.otlp_log_handler import OtlpLogHandler
 from zerostate.telemetry.log_lines import JsonLineFormatter
-from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sampling import parent_based
 from zerostate.telemetry.sanitising import build_sanitiser
 from zerostate.telemetry.settings.destinations import logs_target

@@ -17,7 +17,8 @@ from zerostate.telemetry.export.batch import (
     PermanentFailure,
     RetryableFailure,
 )
-from zerostate.telemetry.recorder import RecorderProvider, SpanLimits, open_spans
+from zerostate.telemetry.recorder import RecorderProvider, open_spans
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.running_spans import running
 from zerostate.telemetry.running_spans.heartbeats import PROBE, PROBE_RESPONSE
 from zerostate.telemetry.sampling import AlwaysOn

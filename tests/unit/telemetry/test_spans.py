@@ -17,8 +17,8 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv.spans import SpanSpec
 from zerostate.telemetry import LayerTracer
 from zerostate.telemetry.bound_ids import bound_ids
+from zerostate.telemetry.outcome import MAX_MESSAGE_CHARS
 from zerostate.telemetry.provider import DelegatingTracerProvider
-from zerostate.telemetry.spans import MAX_MESSAGE_CHARS
 from zerostate.testing import SpanRecorder, assert_trace
 
 WORK = SpanSpec("work", "INTERNAL", "")

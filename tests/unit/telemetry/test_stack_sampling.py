@@ -18,7 +18,8 @@ from zerostate.telemetry.profiling import StackSampler, sampler, stacks
 from zerostate.telemetry.profiling.skid import GilWait
 from zerostate.telemetry.profiling.stacks import capture
 from zerostate.telemetry.program import cursors
-from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.recorder.open_span_copy import copy_open_span
 from zerostate.telemetry.sampling import AlwaysOn
 from zerostate.telemetry.sanitising import SanitiseConfig

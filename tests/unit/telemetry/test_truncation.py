@@ -9,7 +9,7 @@ from zerostate.semconv.attributes import TRUNCATED
 from zerostate.telemetry import TelemetryConfig, init_tracer, record_error
 from zerostate.telemetry.export import DestinationConfig, FileTarget
 from zerostate.telemetry.outcome import MAX_MESSAGE_CHARS
-from zerostate.telemetry.recorder import SpanLimits
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sanitising import SanitiseConfig
 from zerostate.telemetry.sanitising.truncation import truncate_middle
 

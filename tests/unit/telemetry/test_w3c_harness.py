@@ -13,7 +13,8 @@ from opentelemetry.context import Context
 from zerostate.telemetry.export import SpanLedger
 from zerostate.telemetry.headers import HEADER_GETTER
 from zerostate.telemetry.propagation import PROPAGATOR, TraceCarrier
-from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sampling import AlwaysOn
 
 TRACE = "12345678901234567890123456789012"

@@ -39,7 +39,7 @@ from zerostate.errors import (
     ProcessError,
     ZeroStateError,
 )
-from zerostate.stack import default_data_dir
+from zerostate.stack.config import default_data_dir
 
 DEMO_TIMEOUT_S: Final = 240.0
 """Overall timeout. It exceeds the sum of all step timeouts, so it only catches unforeseen hangs."""

@@ -123,11 +123,7 @@ async def fetch_incidents(query: QueryClient, params: Mapping[str, str]) -> Inci
 def incident_lines(
     response: Incidents, *, with_ended_holds: bool = False, holds_option: str = ""
 ) -> Iterator[str]:
-    # Release 0.3.0 reports no state.
-    is_judged = response["enoughData"] and response["complete"]
-    is_current = (
-        response["state"] in {"current", "idle"} if "state" in response else is_judged
-    )
+    is_current = response["state"] in {"current", "idle"}
     # The notice comes first, because a long response is truncated.
     if response["notice"] or not is_current:
         yield one_line(response["notice"] or "Incidents may be missing.")

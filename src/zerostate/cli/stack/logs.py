@@ -71,10 +71,8 @@ def lines_of(records: Sequence[Mapping[str, object]]) -> Iterator[tuple[str, boo
     rows = [_row(record) for record in reversed(records)]
     lines = columns(rows) if rows else ()
     for record, line in zip(reversed(records), lines, strict=True):
-        # Earlier releases send only the record's own number, and the level of its body.
-        severity = record.get("effectiveSeverity", record.get("severityNumber"))
-        is_error = isinstance(severity, int) and severity >= _ERROR
-        yield line, is_error or record.get("level") in ("ERROR", "FATAL")
+        severity = record.get("effectiveSeverity")
+        yield line, isinstance(severity, int) and severity >= _ERROR
 
 
 def _row(record: Mapping[str, object]) -> tuple[str, ...]:

@@ -14,11 +14,7 @@ from zerostate.payment.chain.model import Challenged as Challenged
 from zerostate.payment.chain.model import ChannelStatus as ChannelStatus
 from zerostate.payment.chain.model import Claimed as Claimed
 from zerostate.payment.chain.model import Closing as Closing
-from zerostate.payment.chain.model import Deposited as Deposited
-from zerostate.payment.chain.model import EventPage as EventPage
-from zerostate.payment.chain.model import Head as Head
 from zerostate.payment.chain.model import OnChainChannel as OnChainChannel
-from zerostate.payment.chain.model import Opened as Opened
 from zerostate.payment.chain.model import Settled as Settled
 from zerostate.payment.chain.model import TxHash as TxHash
 from zerostate.payment.chain.model import TxReceipt as TxReceipt
@@ -35,11 +31,7 @@ __all__ = [
     "ChannelStatus",
     "Claimed",
     "Closing",
-    "Deposited",
-    "EventPage",
-    "Head",
     "OnChainChannel",
-    "Opened",
     "Settled",
     "TxHash",
     "TxReceipt",

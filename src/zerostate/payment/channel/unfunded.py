@@ -24,7 +24,7 @@ from zerostate.payment.store.rows import ChannelRow, Role
 _CLOSED: Final = Lifecycle(Phase.SETTLED, window_s=0, expires_unix_s=0)
 
 _PERMANENT_REJECTIONS: Final = (PaymentError.code, ChannelNotFoundError.code)
-"""Responses of a payee that will never close the channel, such as an earlier release."""
+"""Responses of a payee that will never close the channel."""
 
 _log: Final = logging.getLogger(__name__)
 

@@ -3,7 +3,6 @@
 ``Channel.vy`` is authoritative for the whole payment layer.
 """
 
-from zerostate.payment.contract.artifact import ContractArtifact as ContractArtifact
 from zerostate.payment.contract.artifact import channel_contract as channel_contract
 from zerostate.payment.contract.signing import CosignedState as CosignedState
 from zerostate.payment.contract.signing import FinalState as FinalState
@@ -13,7 +12,6 @@ from zerostate.payment.contract.signing import peer_hash as peer_hash
 from zerostate.payment.contract.signing import withdrawal_digest as withdrawal_digest
 
 __all__ = [
-    "ContractArtifact",
     "CosignedState",
     "FinalState",
     "Withdrawal",

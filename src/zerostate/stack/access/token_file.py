@@ -23,11 +23,8 @@ from zerostate._base.platform.files import (
 )
 from zerostate.errors import ConfigError
 from zerostate.stack.access.tokens import (
-    EXTENDED_KEY,
-    FLAG_KEYS,
     FORMAT_VERSION,
     INACTIVE_TOKENS_FILE,
-    READ_WRITE,
     TOKENS_FILE,
     Permission,
     Token,
@@ -176,23 +173,17 @@ def _locked(data_dir: Path) -> Iterator[Path]:
 
 
 def _write(path: Path, tokens: Iterable[Token]) -> None:
-    lists: dict[str, list[object]] = {"tokens": []}
-    for token in tokens:
-        permissions = token.permissions.difference(FLAG_KEYS)
-        entry: dict[str, object] = {
+    entries = [
+        {
             "name": token.name,
-            "permissions": sorted(permissions),
+            "permissions": sorted(token.permissions),
             "digest": token.digest,
             "created": token.created,
+            **({"expires": token.expiry_text} if token.expires else {}),
         }
-        if token.expires:
-            entry["expires"] = token.expiry_text
-        for permission, key in FLAG_KEYS.items():
-            if permission in token.permissions:
-                entry[key] = True
-        is_extended = token.expires or permissions - READ_WRITE
-        lists.setdefault(EXTENDED_KEY if is_extended else "tokens", []).append(entry)
-    document = {"version": FORMAT_VERSION, **lists}
+        for token in tokens
+    ]
+    document = {"version": FORMAT_VERSION, "tokens": entries}
     # Replace the file atomically, so that a stack never reads a partial one.
     draft = path.with_name(f"{path.name}.new")
     try:

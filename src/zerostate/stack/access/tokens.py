@@ -4,7 +4,7 @@ import hashlib
 import hmac
 import logging
 import secrets
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -30,18 +30,7 @@ TOKENS_FILE: Final = "tokens.json"
 INACTIVE_TOKENS_FILE: Final = "tokens-inactive.json"
 """The tokens in a backup, in the same format. They may have been revoked since."""
 
-FORMAT_VERSION: Final = 1
-
-EXTENDED_KEY: Final = "extended_tokens"
-"""The file's list of tokens that expire or may delete. Released versions ignore it. In
-``tokens``, they would ignore the expiry, and reject the file for the unknown permission."""
-
-FLAG_KEYS: Final[Mapping[Permission, str]] = {
-    "triage": "may_triage",
-    "notify": "may_notify",
-}
-"""The permissions that are stored as flags. Earlier versions ignore a flag, whereas they
-would reject the file for an unknown name in ``permissions``."""
+FORMAT_VERSION: Final = 2
 
 _MAX_FILE_BYTES: Final = 8 << 20
 """Enough for the maximum number of tokens with the longest names."""
@@ -198,14 +187,16 @@ def read_tokens(path: Path) -> tuple[Token, ...]:
     if not path.exists():
         return ()
     document = read_settings(path, max_bytes=_MAX_FILE_BYTES)
-    extended = document.get(EXTENDED_KEY, [])
     match document:
-        case {"version": int(version)} if version != FORMAT_VERSION:
+        case {"version": int(version)} if not 1 <= version <= FORMAT_VERSION:
             raise ConfigError(
                 f"{path}: unsupported version {version}; expected {FORMAT_VERSION}"
             )
-        case {"version": int(), "tokens": [*tokens]} if isinstance(extended, list):
-            return tuple(_token(entry, path) for entry in (*tokens, *extended))
+        # Version 1 has a second list, for the tokens that expire or may delete.
+        case {"version": 1, "tokens": [*tokens], "extended_tokens": [*more]}:
+            return tuple(_token(entry, path) for entry in (*tokens, *more))
+        case {"version": int(), "tokens": [*tokens]}:
+            return tuple(_token(entry, path) for entry in tokens)
         case _:
             raise ConfigError(f"{path}: not a valid token file")
 
@@ -219,8 +210,11 @@ def _token(entry: object, path: Path) -> Token:
             "created": str(created),
             **optional,
         } if all(permission in PERMISSIONS for permission in permissions):
+            # Version 1 stores two of the permissions as flags.
             permissions += (
-                name for name, key in FLAG_KEYS.items() if optional.get(key) is True
+                name
+                for name in ("triage", "notify")
+                if optional.get(f"may_{name}") is True
             )
             return Token(
                 name=name,

@@ -13,7 +13,7 @@ from typing import Final
 from zerostate._base.files import replace_atomically
 from zerostate._base.platform.files import make_private_directory
 from zerostate.errors import StoreError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.config.retention import store_bounds
 from zerostate.stack.config.settings import StackConfig
 from zerostate.stack.store.segments.format.segment import Segment
@@ -23,8 +23,6 @@ from zerostate.units import NS_PER_S
 
 RETENTION_FILE: Final = "retention.json"
 
-_EXTENDED: Final = ("keep_incidents",)
-"""Options that are saved apart, because release 0.3.0 fails on unknown ones in `options`."""
 
 _FOR_ANY_STORE: Final = ("keep_incidents",)
 """Options that are also saved with ``--store``, because their data stays in the directory.
@@ -89,10 +87,7 @@ def save_retention(config: StackConfig) -> None:
         options = kept | _for_any_store(options)
     elif saved == options:
         return
-    basic = {name: text for name, text in options.items() if name not in _EXTENDED}
-    document = {"options": basic, "crc32": _checksum(basic)}
-    if extended := {name: options[name] for name in _EXTENDED if name in options}:
-        document |= {"extended": extended, "extended_crc32": _checksum(extended)}
+    document = {"options": options, "crc32": _checksum(options)}
     try:
         make_private_directory(config.data_dir)
         replace_atomically(path, f"{json.dumps(document)}\n".encode())
@@ -108,11 +103,12 @@ def _read(path: Path, *, warn: bool = True) -> dict[str, str] | None:
     try:
         document = json.loads(path.read_bytes())
         basic = document["options"]
+        # Up to release 0.8.0, `keep_incidents` was saved apart.
         extended = document.get("extended", {})
         if document["crc32"] == _checksum(basic) and (
             not extended or document["extended_crc32"] == _checksum(extended)
         ):
-            return dict(basic) | {n: extended[n] for n in _EXTENDED if n in extended}
+            return dict(basic) | dict(extended)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, ValueError, KeyError, TypeError):

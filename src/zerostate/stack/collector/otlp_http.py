@@ -25,8 +25,6 @@ from zerostate.stack.collector.health import health_route, readiness_route
 from zerostate.stack.collector.http_body import (
     DEFAULT_BODY_LIMITS,
     INVALID_ARGUMENT,
-    MAX_BODY_BYTES,
-    MAX_DECODED_BYTES,
     UNAVAILABLE,
     BodyLimits,
     RequestRejectedError,
@@ -56,7 +54,7 @@ from zerostate.stack.trace_files.zipkin_requests import (
     decode_zipkin_protobuf,
 )
 
-__all__ = ["MAX_BODY_BYTES", "MAX_DECODED_BYTES", "RETRY_AFTER_S", "otlp_http_app"]
+__all__ = ["RETRY_AFTER_S", "otlp_http_app"]
 
 READ_TIMEOUT_S: Final = 30.0
 """Timeout for reading a request body, long enough for 8 MiB over a slow link."""

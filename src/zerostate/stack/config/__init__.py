@@ -1,5 +1,23 @@
 """Stack settings and their parsers."""
 
-from zerostate._compat import alias_getattr
+from zerostate.stack.config.settings import (
+    ALERTS_VARIABLE,
+    CONFIG_VARIABLE,
+    DEFAULT_HOST,
+    MAX_PORT,
+    PORT_OPTIONS,
+    StackConfig,
+    StackUrls,
+    default_data_dir,
+)
 
-__getattr__ = alias_getattr(__name__)
+__all__ = [
+    "ALERTS_VARIABLE",
+    "CONFIG_VARIABLE",
+    "DEFAULT_HOST",
+    "MAX_PORT",
+    "PORT_OPTIONS",
+    "StackConfig",
+    "StackUrls",
+    "default_data_dir",
+]

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from zerostate.errors import ConfigError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.units import NS_PER_S, OPTION_UNITS, parse_duration, parse_quantity
 
 KEEP_VARIABLE: Final = "ZEROSTATE_KEEP"

@@ -9,7 +9,7 @@ from typing import Final
 from zerostate._base.data_home import data_home
 from zerostate.errors import ConfigError
 from zerostate.stack.access.tls_files import TlsFiles
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.server.cors import origin_problems
 from zerostate.stack.server.port_info import Port

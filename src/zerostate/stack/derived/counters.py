@@ -15,7 +15,6 @@ from zerostate.stack.derived.limits import MAX_UNSAMPLED_SPANS
 from zerostate.stack.store.aggregates.partial_minutes import partial_minutes
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, minutes_of
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
-from zerostate.stack.store.queries.span_samples import SqlSamples
 from zerostate.units import NS_PER_S
 
 _MAX_AWAITED_SPANS: Final = 500_000
@@ -77,9 +76,7 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
 
         A bound is rounded outwards if it is the present, or if its minute is too large to read.
         """
-        # A reader that was written for an earlier release knows only whole minutes.
-        is_built_in = isinstance(self.data.sources.samples, SqlSamples)
-        if not is_built_in or not 0 < end_ns - start_ns <= _MAX_EXACT_NS:
+        if not 0 < end_ns - start_ns <= _MAX_EXACT_NS:
             return None
         minutes = minutes_of(start_ns, end_ns)
         whole_ns = range(minutes.start * MINUTE_NS, minutes.stop * MINUTE_NS)

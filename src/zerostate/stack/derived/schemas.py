@@ -1,7 +1,7 @@
 """Result types that several views share, or that are stored as they are returned.
 
-The CLI imports the `schemas` modules, so they may only use the standard library. A new key
-must be `NotRequired`, or the CLI would reject the responses of older stacks.
+The CLI imports the `schemas` modules, so they may only use the standard library. A key that the
+latest release lacks must be `NotRequired`, or the CLI would reject its responses.
 """
 
 from typing import Literal, NotRequired, TypedDict

@@ -34,7 +34,7 @@ _UNITS: Final = {
 }
 
 _KINDS_OF_FAILURE: Final = (Effect.REJECTING, Effect.HANGING, Effect.LOGGING)
-"""Clients know only the effects of release 0.3.0, so these are reported as its failures."""
+"""The values of ``symptom`` whose ``effect`` is a failure."""
 
 
 def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Incident:

@@ -417,7 +417,6 @@ class IncidentListing:
                 {each.name for each in services if not each.is_judged}
             ),
             "analysedMinutes": minutes,
-            "screenedMinutes": 0,
             "complete": is_complete and len(found) <= MAX_INCIDENTS,
             "notice": notice,
             "state": state,

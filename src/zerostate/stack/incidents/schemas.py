@@ -153,8 +153,7 @@ class Incidents(TypedDict):
     enoughData: bool
     sparseServices: list[str]
     analysedMinutes: int
-    screenedMinutes: int
     complete: bool
     notice: str
-    state: NotRequired[str]
+    state: str
     lastRequestUnixNano: NotRequired[str | None]

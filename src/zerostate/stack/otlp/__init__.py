@@ -17,7 +17,6 @@ from zerostate.stack.otlp.json_codec.json_encode import (
 from zerostate.stack.otlp.json_codec.log_json import logs_from_json as logs_from_json
 from zerostate.stack.otlp.json_codec.protobuf_json import protobuf_json as protobuf_json
 from zerostate.stack.otlp.log_model import LogRecord as LogRecord
-from zerostate.stack.otlp.log_model import severity_name as severity_name
 from zerostate.stack.otlp.model import AnyValue as AnyValue
 from zerostate.stack.otlp.model import Attributes as Attributes
 from zerostate.stack.otlp.model import DecodedRequest as DecodedRequest

@@ -10,9 +10,6 @@ from zerostate.stack.pipelines.config.configuration import (
     Configuration as Configuration,
 )
 from zerostate.stack.pipelines.config.configuration import (
-    parse_configuration as parse_configuration,
-)
-from zerostate.stack.pipelines.config.configuration import (
     read_configuration as read_configuration,
 )
 from zerostate.stack.pipelines.config.loop_detection import refuse_loops as refuse_loops

@@ -7,7 +7,6 @@ Stores receive decoded batches from the collector and serve traces to the query 
 from zerostate.stack.config.ddl_extras import hint_if_missing as _hint_if_missing
 
 with _hint_if_missing():
-    from zerostate.stack.config.bounds import StoreBounds as StoreBounds
     from zerostate.stack.store.aggregates.call_metrics import CallMetrics as CallMetrics
     from zerostate.stack.store.aggregates.call_metrics import Connection as Connection
     from zerostate.stack.store.aggregates.span_metrics import Durations as Durations
@@ -37,19 +36,12 @@ with _hint_if_missing():
     from zerostate.stack.store.model.records import Accepted as Accepted
     from zerostate.stack.store.model.records import Dependency as Dependency
     from zerostate.stack.store.model.records import Labels as Labels
-    from zerostate.stack.store.model.records import MetricSeries as MetricSeries
-    from zerostate.stack.store.model.records import Operation as Operation
     from zerostate.stack.store.model.records import SeriesPage as SeriesPage
     from zerostate.stack.store.model.records import SeriesQuery as SeriesQuery
-    from zerostate.stack.store.model.records import ServiceSpans as ServiceSpans
     from zerostate.stack.store.model.records import SpanOrigin as SpanOrigin
-    from zerostate.stack.store.model.records import SpanPage as SpanPage
     from zerostate.stack.store.model.records import StoredSpan as StoredSpan
     from zerostate.stack.store.model.records import Trace as Trace
-    from zerostate.stack.store.model.records import TraceLink as TraceLink
-    from zerostate.stack.store.model.records import TracePage as TracePage
     from zerostate.stack.store.model.records import TraceQuery as TraceQuery
-    from zerostate.stack.store.model.records import TraceSummary as TraceSummary
     from zerostate.stack.store.model.shared_ids import (
         separate_shared_ids as separate_shared_ids,
     )

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.store.capabilities.erasure import Eraser
 from zerostate.stack.store.contract import ProtobufWriter

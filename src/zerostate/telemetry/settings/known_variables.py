@@ -73,7 +73,6 @@ KNOWN_VARIABLES: Final = frozenset(
         "ZEROSTATE_OPEN_OTLP",
         "ZEROSTATE_OTLP_GRPC",
         "ZEROSTATE_OTLP_HTTP",
-        "ZEROSTATE_PARENT_PID",  # obsolete, but older programs may still set it
         "ZEROSTATE_PAYMENT_PASSPHRASE",
         "ZEROSTATE_POOL_PROPAGATION",
         "ZEROSTATE_PUBLIC_URL",

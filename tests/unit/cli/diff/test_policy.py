@@ -138,18 +138,3 @@ def test_reported_names_are_readable_and_a_statement_can_be_pasted():
     assert shown in report
     assert "in GET /books/{pk}/ (shop)" in report
     assert not result.regressions
-
-
-@pytest.mark.parametrize(
-    ("pattern", "statement", "code"),
-    [
-        ("name: Audit", "-- name: Audit\nSELECT a FROM t", 0),
-        ("b = ? -- audit", "SELECT a FROM t WHERE b = 1 -- audit", 0),
-        ('b = "an audit"', 'SELECT a FROM t WHERE b = "an audit"', 0),
-        ("$$audit$$", "SELECT a FROM t WHERE b = $$audit$$", 0),
-        ("-- audit", "SELECT a FROM t -- other", 1),
-        ("audit", "SELECT a FROM t WHERE b = 'audit' /* audit */", 1),
-    ],
-)
-def test_pattern_matches_the_text_that_releases_showed(check, pattern, statement, code):
-    assert check(f"ignore-statements = ['{pattern}']", statement) == code

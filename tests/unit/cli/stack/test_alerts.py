@@ -18,7 +18,7 @@ from zerostate.cli.stack.alerts import (
     fetch_alerts,
     report,
 )
-from zerostate.stack.alerts import AlertsApi
+from zerostate.stack.api.native.alerts import AlertsApi
 
 _RULES = """
 groups:

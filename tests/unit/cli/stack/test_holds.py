@@ -21,7 +21,6 @@ _EMPTY = {
     "enoughData": True,
     "sparseServices": [],
     "analysedMinutes": 5,
-    "screenedMinutes": 0,
     "complete": True,
     "notice": "",
     "state": "current",

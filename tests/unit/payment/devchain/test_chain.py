@@ -10,8 +10,12 @@ from zerostate.evidence.ethereum import EthAddress, EthKey, keccak256
 from zerostate.payment.chain._web3.abi import ContractAbi
 from zerostate.payment.chain.transactions import Fees
 from zerostate.payment.contract import channel_contract
-from zerostate.payment.devchain import DevChain, Genesis
-from zerostate.payment.devchain.chain import CLOSING_TOPIC, SETTLED_TOPIC
+from zerostate.payment.devchain.chain import (
+    CLOSING_TOPIC,
+    SETTLED_TOPIC,
+    DevChain,
+    Genesis,
+)
 from zerostate.payment.devchain.keyvalue import SqliteKeyValueStore
 from zerostate.payment.devchain.methods import dispatch
 from zerostate.payment.devchain.wire import RpcError

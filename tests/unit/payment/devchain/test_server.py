@@ -12,15 +12,15 @@ from kit.processes.devchain import Client, write_genesis
 from zerostate.clock import SystemClock
 from zerostate.errors import ConfigError, PortInUseError, StoreUnavailableError
 from zerostate.evidence.ethereum import EthAddress
-from zerostate.payment.devchain import (
+from zerostate.payment.devchain import serve_devchain
+from zerostate.payment.devchain.chain import (
+    MAX_CODE_BYTES,
     DevChain,
-    DevChainServer,
     Genesis,
     load_genesis,
-    serve_devchain,
 )
-from zerostate.payment.devchain.chain import MAX_CODE_BYTES
 from zerostate.payment.devchain.keyvalue import SqliteKeyValueStore
+from zerostate.payment.devchain.server import DevChainServer
 from zerostate.units import NS_PER_S
 
 JSON = {"Content-Type": "application/json"}

@@ -8,7 +8,7 @@ from starlette.responses import PlainTextResponse
 from zerostate.cli.main import main
 from zerostate.errors import ConfigError
 from zerostate.stack.access.ingest_auth import TokenAuthenticator
-from zerostate.stack.access.token_file import add_token, revoke_token
+from zerostate.stack.access.token_file import add_token
 from zerostate.stack.access.tokens import TOKENS_FILE, Tokens, read_tokens
 from zerostate.stack.ui import AccessGuard
 from zerostate.testing import FakeClock
@@ -39,17 +39,31 @@ async def test_expired_token_and_its_session_are_rejected(tmp_path):
     assert (denial.http_status, "expired" in denial.message) == (401, True)
 
 
-def test_expiring_and_deleting_tokens_are_hidden_from_released_versions(tmp_path):
-    add_token(tmp_path, "plain", ["read"])
-    released = (tmp_path / TOKENS_FILE).read_text()
-    add_token(tmp_path, "expiring", ["read"], datetime(2100, 1, 1, tzinfo=UTC))
-    add_token(tmp_path, "deleting", ["read", "delete"])
-    document = json.loads((tmp_path / TOKENS_FILE).read_text())
-    assert len(document.pop("extended_tokens")) == 2
-    assert document == json.loads(released)
-    revoke_token(tmp_path, "expiring")
-    revoke_token(tmp_path, "deleting")
-    assert (tmp_path / TOKENS_FILE).read_text() == released
+def test_file_of_version_1_keeps_its_permissions_and_expiry_when_rewritten(tmp_path):
+    common = {"digest": "0" * 64, "created": "2026-01-31"}
+    flagged = {
+        "name": "a",
+        "permissions": ["read"],
+        "may_triage": True,
+        "may_notify": True,
+    }
+    expiring = {
+        "name": "b",
+        "permissions": ["delete"],
+        "expires": "2100-01-01T00:00:00Z",
+    }
+    lists = {"tokens": [flagged | common], "extended_tokens": [expiring | common]}
+    path = tmp_path / TOKENS_FILE
+    path.write_text(json.dumps({"version": 1, **lists}))
+
+    add_token(tmp_path, "c", ["read"])
+
+    assert json.loads(path.read_text())["version"] == 2
+    assert [(e.name, e.permissions, e.expires) for e in read_tokens(path)] == [
+        ("a", {"read", "triage", "notify"}, None),
+        ("b", {"delete"}, datetime(2100, 1, 1, tzinfo=UTC)),
+        ("c", {"read"}, None),
+    ]
 
 
 def test_malformed_expiry_is_an_error(tmp_path):

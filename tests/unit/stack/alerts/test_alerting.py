@@ -13,11 +13,11 @@ from kit.stack.client import AppClient
 from kit.stack.stores import file_size_limit
 from kit.stack.virtual_time import run_jumping
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.stack.alerts import AlertsApi
 from zerostate.stack.alerts.alerting import POLL_INTERVAL_S
 from zerostate.stack.alerts.sender import Sender
 from zerostate.stack.alerts.state_store import STATE_FILE_NAME
 from zerostate.stack.alerts.transports.failures import UnreachableError
+from zerostate.stack.api.native.alerts import AlertsApi
 
 
 @pytest.fixture

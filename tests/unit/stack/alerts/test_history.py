@@ -8,7 +8,7 @@ from kit.stack.alerts import Stack
 from kit.stack.client import AppClient
 from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS, batch, of_service, span
-from zerostate.stack.alerts import AlertsApi
+from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.testing import FakeClock
 
 _MINUTE_MS = 60_000

@@ -12,7 +12,7 @@ from kit.stack.client import AppClient
 from kit.stack.memory_store import MemoryStore
 from kit.stack.recording import http
 from kit.stack.spans import T0_NS, batch, of_service, span
-from zerostate.stack.alerts import AlertsApi
+from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.otlp import SpanKind
 
 _MINUTE_MS = 60_000

@@ -7,7 +7,7 @@ from kit.stack.client import AppClient
 from kit.stack.spans import batch, of_service, span, span_id, trace_id
 from kit.stack.temp_store import open_store, query_client
 from zerostate.stack.api.routes import query_routes
-from zerostate.stack.store import TracePage
+from zerostate.stack.store.model.records import TracePage
 
 _PARAMETERS = {
     "query.startTimeMin": "2027-01-15T08:00:00Z",

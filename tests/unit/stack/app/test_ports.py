@@ -9,7 +9,8 @@ from zerostate.errors import ConfigError
 from zerostate.stack.access.tls_files import TlsFiles
 from zerostate.stack.app.ports import receiver_ports, sampling_port, ui_port_settings
 from zerostate.stack.config.settings import StackConfig
-from zerostate.stack.pipelines import DEFAULT, parse_configuration
+from zerostate.stack.pipelines import DEFAULT
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 
 TLS = TlsFiles(cert_file=Path("c"), key_file=Path("k"))
 MUTUAL = TlsFiles(cert_file=Path("c"), key_file=Path("k"), client_ca_file=Path("a"))

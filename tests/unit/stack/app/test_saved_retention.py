@@ -9,7 +9,7 @@ from kit.stack.stores import with_store, write
 from zerostate.cli.main import main
 from zerostate.errors import ConfigError
 from zerostate.stack.app.saved_retention import save_retention, with_saved_retention
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.config.settings import StackConfig, explicit_retention
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.testing import FakeClock
@@ -36,13 +36,17 @@ def test_options_persist_until_overridden_or_reset(tmp_path):
     assert bounds.max_spans == StoreBounds().max_spans
 
 
-def test_keep_incidents_is_saved_outside_the_options_that_release_0_3_reads(tmp_path):
-    start(tmp_path, keep="2d", max_disk="1GB", keep_incidents="90d")
+def test_keep_incidents_is_read_from_the_file_of_release_0_8(tmp_path):
+    def checksum(options):
+        return zlib.crc32(json.dumps(options, sort_keys=True).encode())
 
-    document = json.loads((tmp_path / "retention.json").read_text())
-    assert document["options"] == {"keep": "2d", "max_disk": "1GB"}
-    text = json.dumps(document["options"], sort_keys=True)
-    assert document["crc32"] == zlib.crc32(text.encode())
+    basic, extended = {"keep": "2d"}, {"keep_incidents": "90d"}
+    document = {"options": basic, "crc32": checksum(basic)}
+    document |= {"extended": extended, "extended_crc32": checksum(extended)}
+    (tmp_path / "retention.json").write_text(json.dumps(document))
+
+    assert start(tmp_path).keep_incidents_s == 90 * DAY_S
+    assert "extended" not in json.loads((tmp_path / "retention.json").read_text())
     assert start(tmp_path).keep_incidents_s == 90 * DAY_S
     start(tmp_path, keep_incidents="default")
     assert start(tmp_path).keep_incidents_s is None

@@ -8,8 +8,8 @@ import pytest
 from kit.stack.client import AppClient
 from kit.stack.memory_store import MemoryStore
 from zerostate.errors import ConfigError
-from zerostate.stack import StackConfig
 from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
+from zerostate.stack.config import StackConfig
 from zerostate.stack.server.cors import split_origins
 
 _ORIGIN = "http://localhost:3000"

@@ -16,7 +16,7 @@ from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.collector import Ingest, Ledger, otlp_http_app
-from zerostate.stack.collector.otlp_http import MAX_BODY_BYTES, MAX_DECODED_BYTES
+from zerostate.stack.collector.http_body import MAX_BODY_BYTES, MAX_DECODED_BYTES
 from zerostate.stack.otlp import (
     Span,
     decode_protobuf,

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from zerostate.errors import ConfigError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.config.retention import store_bounds
 
 DAY_S = 86_400

@@ -3,8 +3,8 @@ from pathlib import Path
 import pytest
 
 from zerostate.errors import ConfigError
-from zerostate.stack import StackConfig, StackUrls, default_data_dir
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
+from zerostate.stack.config import StackConfig, StackUrls, default_data_dir
 from zerostate.stack.server.sockets import url_host
 
 

@@ -10,7 +10,7 @@ import pytest
 from kit.stack.deletion import MARKER, call, files_with, fill, run_deletion
 from kit.stack.spans import trace_id
 from kit.stack.stores import with_store
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.deletion import Deleter, Intent, Tombstones
 from zerostate.stack.store import LogQuery, MetricsQuery, TraceQuery
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet

@@ -13,11 +13,12 @@ from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trac
 from kit.stack.temp_store import async_temporary_store
 from zerostate.stack.api.partial_results import PartialResults
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.error_groups import search as error_search
 from zerostate.stack.error_groups.origin import ErrorDiagnoser
 from zerostate.stack.findings import latency_findings
 from zerostate.stack.otlp import SpanKind, TraceBatch
-from zerostate.stack.store import DurableStore, LogQuery, StoreBounds
+from zerostate.stack.store import DurableStore, LogQuery
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.queries import analysis
 from zerostate.stack.store.queries.analysis import SqlAnalysis

@@ -8,9 +8,10 @@ import pytest
 
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS, batch, of_service, span
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.derived.span_reader import SpanReader
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store import DurableStore
 from zerostate.stack.store.queries import span_samples
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.units import NS_PER_S

@@ -13,12 +13,12 @@ from kit.stack.incidents import briefs, erase, expire, stored, watched, without_
 from kit.stack.recording import JOBS, Recording, records
 from kit.stack.shared_duckdb import open_sharing_duckdb
 from kit.stack.spans import batch, of_service, span
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.derived import span_reader
 from zerostate.stack.derived.limits import Retention
 from zerostate.stack.incidents import coarsening, summariser
 from zerostate.stack.incidents.archive import SummaryArchive
 from zerostate.stack.otlp import Link, SpanKind
-from zerostate.stack.store import StoreBounds
 from zerostate.stack.store.segments.write.catalog_file import metadata_bytes
 
 _NOW_S = 30_000

@@ -12,9 +12,9 @@ from kit.stack.metrics import T0_S, metric_request, point
 from kit.stack.spans import T0_NS
 from kit.stack.traffic import during, traffic
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.incidents.concurrent_changes import periods_of
 from zerostate.stack.incidents.explained_findings import explaining_incident
-from zerostate.stack.store import StoreBounds
 from zerostate.stack.store.factory import open_store
 
 _S = 10**9

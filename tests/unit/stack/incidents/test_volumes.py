@@ -7,10 +7,11 @@ from unittest.mock import AsyncMock
 from kit.stack.logs import log_request, text_record
 from kit.stack.metrics import T0_S, metric_request, point
 from kit.stack.spans import trace_id
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.derived.sources import Journals
 from zerostate.stack.incidents.volumes import Volumes
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store import DurableStore
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.units import NS_PER_S
 

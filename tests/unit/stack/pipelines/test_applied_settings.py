@@ -10,8 +10,8 @@ import pytest
 
 import zerostate.stack
 from zerostate.errors import ConfigError
-from zerostate.stack.pipelines import parse_configuration
 from zerostate.stack.pipelines.components import KINDS
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.pipelines.extensions.bearer_token import (
     BearerTokenAuthenticator,
     BearerTokenSettings,

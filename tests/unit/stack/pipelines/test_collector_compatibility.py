@@ -11,7 +11,7 @@ import pytest
 from kit.stack.client import AppClient
 from kit.stack.processors import processed, varied_request
 from zerostate.errors import ConfigError
-from zerostate.stack.pipelines import parse_configuration
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.pipelines.exporters.auth import Credentials
 from zerostate.stack.pipelines.extensions.health_check import (
     HealthCheckSettings,

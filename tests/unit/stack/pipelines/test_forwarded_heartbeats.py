@@ -15,7 +15,8 @@ from kit.stack.running import heartbeat, logs_request
 from kit.stack.spans import of_service, span
 from zerostate.stack.otlp import Resource, decode_json, running_reports
 from zerostate.stack.otlp.attribute_changes import encode_attributes
-from zerostate.stack.pipelines import Pipelines, parse_configuration
+from zerostate.stack.pipelines import Pipelines
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.store import Accepted
 
 PROCESSORS = {

@@ -10,7 +10,8 @@ from kit.stack.memory_store import MemoryStore
 from kit.stack.pipelines import request
 from zerostate.errors import ConfigError
 from zerostate.stack.otlp import Span
-from zerostate.stack.pipelines import Pipelines, parse_configuration, refuse_loops
+from zerostate.stack.pipelines import Pipelines, refuse_loops
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.trace_files import read_trace_file
 
 CONFIGURATION = """

@@ -15,7 +15,8 @@ from zerostate.errors import ConfigError, OtlpDecodeError
 from zerostate.stack.otlp import Span, ValueMap, logs_from_json
 from zerostate.stack.otlp.editable_logs import decode_entries
 from zerostate.stack.otlp.protobuf_encode import encode_attributes, encode_value
-from zerostate.stack.pipelines import Pipelines, parse_configuration
+from zerostate.stack.pipelines import Pipelines
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.store import Accepted
 
 SPAN = request(Span(b"\1" * 16, b"\2" * 8, name="a"))

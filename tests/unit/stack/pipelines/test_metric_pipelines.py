@@ -11,7 +11,8 @@ from zerostate.stack.otlp.json_codec.metric_json import (
     metrics_from_json,
     metrics_to_json,
 )
-from zerostate.stack.pipelines import Pipelines, parse_configuration
+from zerostate.stack.pipelines import Pipelines
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.store import Accepted
 
 REDACTION = {"redaction": {"allow_all_keys": True, "blocked_values": ["s3cret"]}}

@@ -18,8 +18,9 @@ from zerostate.stack.otlp import (
     decode_protobuf,
     resource_spans_to_json,
 )
-from zerostate.stack.pipelines import Pipelines, parse_configuration
+from zerostate.stack.pipelines import Pipelines
 from zerostate.stack.pipelines.components import KINDS, ComponentType, NoSettings
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.pipelines.partial_delivery import DeliveryTracker
 from zerostate.stack.pipelines.span_batch import SpanBatch
 from zerostate.stack.pipelines.stats import ExporterStats

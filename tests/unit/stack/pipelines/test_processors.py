@@ -16,7 +16,8 @@ from zerostate.stack.otlp import (
     SpanKind,
     ValueMap,
 )
-from zerostate.stack.pipelines import Pipelines, parse_configuration
+from zerostate.stack.pipelines import Pipelines
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 
 CONFIGURATION = """
 receivers: {otlp: }

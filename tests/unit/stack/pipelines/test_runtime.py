@@ -6,7 +6,8 @@ import pytest
 from kit.stack.memory_store import MemoryStore
 from zerostate.stack.otlp import Resource, ResourceSpans, Scope, ScopeSpans, Span
 from zerostate.stack.otlp.protobuf_encode import encode_protobuf
-from zerostate.stack.pipelines import Pipelines, parse_configuration
+from zerostate.stack.pipelines import Pipelines
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.store import Accepted
 
 CONFIGURATION = """

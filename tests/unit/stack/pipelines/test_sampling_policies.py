@@ -7,7 +7,7 @@ from kit.stack.pipelines import batch
 from kit.stack.tail_sampling import read_settings, span, trace_id
 from zerostate.errors import ConfigError
 from zerostate.stack.otlp import Resource, Span, Status, StatusCode
-from zerostate.stack.pipelines import parse_configuration
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.pipelines.processors.tail_sampling.pending_traces import (
     PendingTraces,
 )

@@ -9,8 +9,9 @@ from kit.stack.pipelines import batch, request
 from zerostate.errors import StoreUnavailableError
 from zerostate.stack.collector import Ingest, Ledger
 from zerostate.stack.otlp import Resource, Span, decode_protobuf
-from zerostate.stack.pipelines import Pipelines, parse_configuration
+from zerostate.stack.pipelines import Pipelines
 from zerostate.stack.pipelines.components import KINDS, ComponentType, NoSettings
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 from zerostate.stack.pipelines.dropped_spans import MAX_DROPPED_SPANS, DroppedSpans
 from zerostate.stack.pipelines.stats import PipelineAccount
 from zerostate.testing import FakeClock

@@ -19,7 +19,7 @@ from zerostate.cli.query import QueryClient
 from zerostate.cli.trace.running import fetch_running, running_lines
 from zerostate.cli.tree import render_tree
 from zerostate.errors import TraceNotFoundError
-from zerostate.stack.alerts import AlertsApi
+from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.pipelines import DEFAULT, read_configuration
 from zerostate.stack.pipelines.running_processors import RunningProcessors

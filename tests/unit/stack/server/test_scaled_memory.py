@@ -9,7 +9,7 @@ import pytest
 from kit.stack.spans import batch, of_service, span
 from zerostate._base import caches
 from zerostate._base.caches import LruCache, shrink_caches
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.server import allocator, memory_budget
 from zerostate.stack.server.memory_budget import MemoryBudget
 from zerostate.stack.store.context import result_memory

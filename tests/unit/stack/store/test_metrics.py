@@ -8,7 +8,7 @@ import pytest
 from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData
 
 from kit.stack.metrics import DELTA, T0_S, metric_request, metrics_api, point
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store import DurableStore
 from zerostate.stack.store.factory import damaged_files
 from zerostate.stack.store.metrics import admission, contract

@@ -1,7 +1,6 @@
 """The triage store, and the permission to change it."""
 
 import asyncio
-import json
 
 import httpx
 import pytest
@@ -91,9 +90,3 @@ async def test_only_changes_need_the_triage_permission(tmp_path):
         ]
     assert [each.status_code for each in responses] == [200, 403, 403, 200, 200, 200]
     assert "token add NAME --triage" in responses[1].text
-
-
-def test_triage_token_remains_a_read_token_for_released_versions(tmp_path):
-    add_token(tmp_path, "on-call", ["read", "triage"])
-    (entry,) = json.loads((tmp_path / TOKENS_FILE).read_text())["tokens"]
-    assert entry["permissions"] == ["read"]

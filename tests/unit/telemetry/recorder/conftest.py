@@ -7,12 +7,8 @@ from dataclasses import dataclass, field
 import pytest
 
 from zerostate.telemetry.export.ledger import SpanLedger
-from zerostate.telemetry.recorder import (
-    RecordedSpan,
-    RecorderProvider,
-    RecorderTracer,
-    SpanLimits,
-)
+from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sampling import AlwaysOn, ParentBased, Sampler
 
 
@@ -35,7 +31,7 @@ class Recording:
             limits=self.limits,
             logger=logging.getLogger("test.recorder"),
         )
-        self.tracer: RecorderTracer = self.provider.get_tracer("tests", "1.2")
+        self.tracer = self.provider.get_tracer("tests", "1.2")
 
     def put(self, span: RecordedSpan) -> None:
         self.spans.append(span)

@@ -7,9 +7,9 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 )
 from opentelemetry.trace import Link, SpanContext
 
-from zerostate.telemetry.recorder import SpanLimits
 from zerostate.telemetry.recorder.encode import SpanEncoder
 from zerostate.telemetry.recorder.initial_links import MAX_LINKS_READ
+from zerostate.telemetry.recorder.limits import SpanLimits
 
 HUGE = 10**12
 

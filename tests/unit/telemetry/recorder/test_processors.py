@@ -166,7 +166,7 @@ def test_hanging_processor_does_not_exceed_timeout(recording):
 
 
 def test_snapshot_includes_dropped_counts(make_recording):
-    from zerostate.telemetry.recorder import SpanLimits
+    from zerostate.telemetry.recorder.limits import SpanLimits
 
     limits = SpanLimits(max_attributes=1, max_events=1, max_links=1)
     span = make_recording(limits).tracer.start_span("n")

@@ -4,13 +4,10 @@ import sys
 from opentelemetry.trace import NoOpTracerProvider, get_tracer
 
 from zerostate.telemetry.export.ledger import SpanLedger
-from zerostate.telemetry.recorder import (
-    BACKEND,
-    RecordedSpan,
-    RecorderProvider,
-    SpanLimits,
-)
+from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.recorder.provider import MAX_TRACERS
+from zerostate.telemetry.recorder.span import BACKEND
 from zerostate.telemetry.sampling import AlwaysOn
 
 

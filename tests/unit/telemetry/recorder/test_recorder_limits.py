@@ -2,8 +2,8 @@ import pytest
 from opentelemetry.trace import SpanContext
 
 from zerostate.errors import ConfigError
-from zerostate.telemetry.recorder import SpanLimits
 from zerostate.telemetry.recorder.attributes import plain_attributes
+from zerostate.telemetry.recorder.limits import SpanLimits
 
 LINKED = SpanContext(7, 8, True)
 

@@ -10,8 +10,8 @@ from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 from opentelemetry.trace import Link, SpanContext, SpanKind, Status, StatusCode
 
 from zerostate.semconv.attributes import TRUNCATED
-from zerostate.telemetry.recorder import SpanLimits
 from zerostate.telemetry.recorder.encode import SpanEncoder
+from zerostate.telemetry.recorder.limits import SpanLimits
 
 LINKED = SpanContext(7, 8, True)
 

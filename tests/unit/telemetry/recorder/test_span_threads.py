@@ -3,7 +3,7 @@ import threading
 
 import pytest
 
-from zerostate.telemetry.recorder import SpanLimits
+from zerostate.telemetry.recorder.limits import SpanLimits
 
 THREADS = 8
 ATTRIBUTES = 1500

@@ -1,7 +1,7 @@
 """Response types shared by the handlers, the CLI and the OpenAPI description.
 
-The CLI imports this module, so it may only use the standard library. A new key must be
-`NotRequired`, or the CLI would reject the responses of older stacks.
+The CLI imports this module, so it may only use the standard library. A key that the
+latest release lacks must be `NotRequired`, or the CLI would reject its responses.
 
 ``Annotated[A, B]`` is JSON of the type `B` that Python code, including the CLI's validation,
 treats as `A`.
@@ -104,7 +104,6 @@ class Services(TimeRange):
 
 class ServiceGraph(Services):
     calls: list[Edge]
-    statementKeys: NotRequired[list[str]]
 
 
 class DurationPoint(Point):

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Final, cast, final
+from typing import cast, final
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -45,13 +45,8 @@ from zerostate.stack.store import (
     Reader,
 )
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.trace_analysis.reading.query_text import field_of
 from zerostate.trace_analysis.reading.requests import Work
-from zerostate.trace_analysis.reading.tables.conventions import STATEMENT
 from zerostate.trace_analysis.reading.work import WorkKind
-
-_PLAIN_KEYS: Final = [key for key in STATEMENT if field_of(key) == f"span.{key}"]
-"""Clients of earlier releases insert these keys into TraceQL without quotes."""
 
 
 @final
@@ -87,9 +82,7 @@ class ServiceGraphApi:
         def respond() -> Response:
             nodes = _services(query, by_service(spans, names), environments, figures)
             edges = [_edge(edge, figures.of_call(edge), query, names) for edge in calls]
-            return json_response(
-                ServiceGraph(**nodes, calls=edges, statementKeys=_PLAIN_KEYS)
-            )
+            return json_response(ServiceGraph(**nodes, calls=edges))
 
         return await build_in_thread(respond)
 

@@ -14,7 +14,7 @@ from starlette.routing import Route
 
 from zerostate.stack.api.native.schemas import About, DiskUsage, Settings
 from zerostate.stack.api.responses import json_response
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.config.settings import PORT_OPTIONS, StackConfig, StackUrls
 
 _NO_LIMIT: Final = StoreBounds().max_spans

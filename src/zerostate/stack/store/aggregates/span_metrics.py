@@ -158,7 +158,6 @@ class MetricsQuery:
         step_minutes: The step width, or None for a single step over the entire range.
         apart_minutes: For call metrics, the minimum margin around the range in which to
             search for the other span of a call.
-        only_requests: Has no effect. Earlier releases could then omit all other spans.
         merges_operations: The store MAY merge all operations under an empty name.
         starts_ns: The start times to count, if they cover only a part of the first or the
             last minute. The store reads the spans of such a minute.
@@ -170,7 +169,6 @@ class MetricsQuery:
     last_minute: int = END_OF_TIME_NS // MINUTE_NS
     step_minutes: int | None = None
     apart_minutes: int = 60
-    only_requests: bool = False
     merges_operations: bool = False
     starts_ns: range | None = None
 

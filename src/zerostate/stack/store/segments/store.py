@@ -10,7 +10,7 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.server.periodic import PERIODIC
 from zerostate.stack.store.metrics.store import MetricStore

@@ -10,7 +10,7 @@ from typing import ClassVar, Final, TypeVar
 
 from zerostate.clock import Clock
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store.capabilities.journal import Journal
 from zerostate.stack.store.context.cancellation import run_in_thread
 from zerostate.stack.store.model.records import Accepted

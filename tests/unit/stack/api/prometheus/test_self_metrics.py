@@ -12,7 +12,8 @@ from zerostate.errors import StoreUnavailableError
 from zerostate.stack.api.prometheus.self_metrics import SelfMetrics
 from zerostate.stack.collector import Ingest, Ledger
 from zerostate.stack.otlp import Span, decode_protobuf
-from zerostate.stack.pipelines import DEFAULT, Pipelines, parse_configuration
+from zerostate.stack.pipelines import DEFAULT, Pipelines
+from zerostate.stack.pipelines.config.configuration import parse_configuration
 
 CONFIGURATION = """
 receivers: {otlp: }

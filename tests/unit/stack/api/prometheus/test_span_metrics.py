@@ -16,7 +16,7 @@ from kit.stack.temp_store import open_store
 from zerostate.stack.api.prometheus import cumulative_counters
 from zerostate.stack.api.prometheus.cumulative_counters import MAX_SERIES
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import Resource, SpanKind
 from zerostate.testing import FakeClock
 

@@ -22,7 +22,7 @@ from zerostate.errors import (
     StoreLockedError,
     StoreUnavailableError,
 )
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import TraceBatch
 from zerostate.stack.store import DurableStore
 from zerostate.stack.store.segments.write import segment_store

@@ -7,7 +7,7 @@ import pytest
 from kit.stack.spans import MS_NS, batch, of_service, span
 from kit.stack.stores import FOUR_SPAN_SEGMENTS, file_size_limit, numbers, with_store
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.store import MetricsQuery
 from zerostate.stack.store.writing import span_window

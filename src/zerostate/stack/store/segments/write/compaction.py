@@ -13,7 +13,7 @@ import pyarrow as pa
 
 from zerostate._base.platform.files import sync_directory
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store.segments.format.parquet import from_parquet, to_parquet
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.write.memtable import max_request_bytes, max_spans
 from zerostate.units import NS_PER_S

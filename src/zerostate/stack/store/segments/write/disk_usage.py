@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.write import catalog_file
 from zerostate.stack.store.segments.write.catalog import Catalog

@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 
 from zerostate.errors import OtlpDecodeError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp.columns import Columns
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.server.memory_budget import MEMORY

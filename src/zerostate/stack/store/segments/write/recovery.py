@@ -10,7 +10,7 @@ from typing import Final
 
 from zerostate.clock import Clock
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store.model.records import Accepted
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
 from zerostate.stack.store.segments.write.catalog import Catalog

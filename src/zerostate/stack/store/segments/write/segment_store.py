@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar, final
 
 from zerostate.clock import Clock
 from zerostate.errors import StoreError, StoreUnavailableError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp.column_decoder import validate_requests
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.capabilities.journal import Journal

@@ -9,7 +9,7 @@ from typing import Final, final
 
 import numpy as np
 
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns, Spans
 from zerostate.stack.otlp.fields import Numbers

@@ -1,4 +1,4 @@
-from zerostate.stack.store import Operation
+from zerostate.stack.store.model.records import Operation
 from zerostate.stack.store.segments.format.segment_metadata import operations_listing
 
 

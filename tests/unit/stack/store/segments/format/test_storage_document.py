@@ -5,7 +5,8 @@ import asyncio
 from architecture.markdown import blocks
 from architecture.repository import ROOT
 from kit.stack.spans import batch, of_service, span
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.bounds import StoreBounds
+from zerostate.stack.store import DurableStore
 from zerostate.stack.store.segments.format.columns import LOG_COLUMNS, SPAN_SCHEMA
 
 DOCUMENT = ROOT / "docs" / "reference" / "file-formats.md"

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from kit.stack.spans import batch, of_service, span
 from kit.stack.stores import with_store
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import Resource
 
 

@@ -146,7 +146,7 @@ def test_log_records_are_sealed_and_evicted(tmp_path):
         await store.tidy()
         return await log_bodies(store)
 
-    from zerostate.stack.config.bounds import StoreBounds
+    from zerostate.stack.bounds import StoreBounds
 
     bounds = StoreBounds(generation_spans=1, max_spans=2)
     assert with_store(tmp_path, narrow, bounds) == ["12", "11", "10", "9"]

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from kit.stack.logs import exception_record, log_request, text_record
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store import DurableStore, LogQuery
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.segments.format import log_table

@@ -7,8 +7,9 @@ import shutil
 import pytest
 
 from kit.stack.spans import T0_NS, batch, of_service, span
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import DurableStore, MetricsQuery, StoreBounds
+from zerostate.stack.store import DurableStore, MetricsQuery
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.segments.read import rollup_cache

@@ -10,11 +10,12 @@ import pytest
 from kit.stack.logs import exception_record, log_request, text_record
 from kit.stack.metrics import T0_S, metric_request, point
 from kit.stack.spans import T0_NS, batch, of_service, span, span_id, trace_id
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.comparison.compare import ALL_SPANS, Comparer
 from zerostate.stack.comparison.failure_summary import summarise_failures
 from zerostate.stack.otlp import Event, Link, SpanKind
 from zerostate.stack.selection.span_set import SpanSet
-from zerostate.stack.store import DurableStore, StoreBounds, TraceQuery
+from zerostate.stack.store import DurableStore, TraceQuery
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.segments.engine import Engine

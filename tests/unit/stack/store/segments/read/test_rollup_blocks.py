@@ -10,8 +10,9 @@ from kit.stack.memory_store import MemoryStore
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.clock import SystemClock
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import DurableStore, StoreBounds
+from zerostate.stack.store import DurableStore
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.segments.write import block_merge, block_table

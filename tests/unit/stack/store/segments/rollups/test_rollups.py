@@ -6,7 +6,7 @@ import pytest
 
 from kit.stack.spans import batch, of_service, span
 from kit.stack.stores import FOUR_SPAN_SEGMENTS, with_store, write
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import SpanKind, encode_protobuf
 from zerostate.stack.store import MetricsQuery
 from zerostate.stack.store.aggregates.span_metrics import (

@@ -6,7 +6,7 @@ import pytest
 
 from kit.stack.metrics import metric_request, point
 from kit.stack.spans import batch, of_service, span
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import Event
 from zerostate.stack.store.segments.write import memtable
 from zerostate.stack.store.segments.write.compaction_policy import mergeable

@@ -16,7 +16,7 @@ from kit.stack.stores import (
     write,
 )
 from zerostate.errors import StoreLockedError, StoreUnavailableError
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store import DurableStore
 from zerostate.stack.store.model.logs import LogQuery
 from zerostate.testing import FakeClock

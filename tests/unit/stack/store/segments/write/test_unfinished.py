@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from kit.stack.spans import MS_NS, batch, of_service, span
-from zerostate.stack.config.bounds import StoreBounds
+from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store import DurableStore, MetricsQuery
 from zerostate.stack.store.segments.write import recovery
 from zerostate.stack.store.segments.write.segment_store import SegmentStore
