@@ -252,7 +252,7 @@ class Manifest(_StrictModel):
     """SHA-256 of the module, in hex."""
 
     entry_point: _EntryPoint = COMMAND
-    """The function to call: a WASI command's ``_start``, or an exported byte function (docs/reference/programs.md).
+    """The function to call: a WASI command's ``_start``, or an exported byte function (docs/network/writing-tasks.md).
     """
 
     args: tuple[_Argument, ...] = Field(default=(), max_length=64)
@@ -265,7 +265,7 @@ class Manifest(_StrictModel):
     """Whether the module has a file system.
 
     Input and output are then bundles of files plus standard input or output
-    (docs/reference/programs.md).
+    (docs/network/writing-tasks.md).
     """
 
     seed_version: int = Field(default=1, ge=1, le=2)

@@ -1,4 +1,10 @@
-"""Spans and log events for the phases and lines that a program writes to standard error."""
+"""Spans and log events for the phases and lines that a program writes to standard error.
+
+A phase's price is the difference between the task's metered price at its end and at its
+start, so the base price belongs to no phase. Open phases end with the run and share its
+error; after a trap or a timeout, their fuel is unknown. A name that is empty or starts
+like the network's own, such as ``execution.``, is prefixed with ``program``.
+"""
 
 from time import time_ns
 from typing import Final, NamedTuple, final

@@ -1,4 +1,10 @@
-"""The input files of a job, and its output directory with the journal for resumption."""
+"""The input files of a job, and its output directory with the journal for resumption.
+
+Outputs are named relative to the common directory of the first run's inputs. Symbolic
+links are followed, but each directory is read once, and a broken link is an error. If
+the module can write files, inputs named like ``a.csv`` and ``a.csv.files/b`` are
+rejected, because their outputs would collide.
+"""
 
 import json
 import os

@@ -1,4 +1,8 @@
-"""Reports of identities that several running peers use, as after copying a data directory."""
+"""Reports of identities that several running peers use, as after copying a data directory.
+
+If the copy replaces the original, it receives the latest state of its payment channels.
+It rejects a payment for a task or on a channel that only the original knows.
+"""
 
 import logging
 from typing import Final, final

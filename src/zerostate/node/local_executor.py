@@ -1,6 +1,11 @@
 """The local executor: a child peer that runs a node's own tasks on the same machine.
 
 It has its own identity, so its receipts, spot checks and spans are those of any executor.
+
+It listens on loopback, accepts only its node and charges nothing. It has the node's
+``worker_nice``, ``compile_timeout_s`` and ``max_task_memory_bytes``, and accepts any
+time limit. The node rewrites its settings, ``local/node.json``, at every start,
+restarts it if it exits, and stops it without a drain.
 """
 
 import json

@@ -1,4 +1,8 @@
-"""The name of each peer, for everything that a node records or prints."""
+"""The name of each peer, for everything that a node records or prints.
+
+In a group, this is the name with which the member joined, even if its ``service_name``
+has changed since. Any other peer is named by its spans.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Final, final

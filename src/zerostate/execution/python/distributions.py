@@ -1,4 +1,8 @@
-"""Installed distributions, and whether they work without their native code."""
+"""Installed distributions, and whether they work without their native code.
+
+A C extension counts as optional if the package includes its Python source or handles
+its ``ImportError``, as PyYAML and MarkupSafe do. It is then removed from the wheel.
+"""
 
 import csv
 import re

@@ -2,6 +2,16 @@
 
 Every step runs `zerostate.execution.python.guest` in the deterministic sandbox, in this
 process, and is cached by its inputs.
+
+A trial run finds the modules that the dependencies import and the regular expressions
+that they compile. It has the script's arguments, variables and ``.py`` files, but no
+input, and need not succeed. Common standard modules are included too; importing another
+one in the script does not change the image.
+
+Imports that write output or read the task's variables cannot be included, so each task
+runs them again. Listing the environment counts as reading every variable.
+``ZEROSTATE_INPUT`` is exempt if the import only tests its name for another prefix, such
+as ``TQDM_``.
 """
 
 import fcntl

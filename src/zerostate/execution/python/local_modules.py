@@ -1,4 +1,17 @@
-"""The search for the modules that a script imports from its own directory."""
+"""The search for the modules that a script imports from its own directory.
+
+The script is not run. An import is followed if it is unconditional, also in a function
+or as ``import_module`` with a literal name. One under a condition, in a loop, in an
+``except``, ``else`` or ``finally`` clause, or with a handler of ``ImportError`` that
+continues, is only named in a warning. So is a file whose name the standard library, a
+dependency or ``--file`` provides. The script's own ``if __name__ == "__main__"`` is not
+a condition.
+
+A missing module is an error if only imports, definitions and constants precede its
+import. It is a warning after other code, or if a ZIP file or a dependency may provide
+it. It is not reported with a custom interpreter, or for a file that this Python cannot
+parse.
+"""
 
 import os
 import re

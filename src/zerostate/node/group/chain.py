@@ -1,4 +1,8 @@
-"""The settings of a group's chain, and which of them its members may receive."""
+"""The settings of a group's chain, and which of them its members may receive.
+
+A URL with a user, a path or a query may contain an API key, so it never leaves the
+owner. Neither does one whose host name has a word of 20 or more characters, or a UUID.
+"""
 
 import re
 import socket

@@ -1,4 +1,9 @@
-"""The payer's choice among its channels to one payee."""
+"""The payer's choice among its channels to one payee.
+
+A payment that fits no open channel opens a new one. All other channels to that payee
+are then closed, except the one with the highest balance, and any with an unfinished
+payment.
+"""
 
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,4 +1,9 @@
-"""The traces that have lost spans on the way to a destination, until it is told so."""
+"""The traces that have lost spans on the way to a destination, until it is told so.
+
+Each gets a marker span with the count, after the next successful export. A trace that
+has lost its root gets none, and neither do spans that the receiver rejects
+individually, that a full spool evicts or that remain at shutdown.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

@@ -3,6 +3,15 @@
 Operators hold the GIL and contain no check (see `bytecode`), so their time would go to
 the following call or to the end of the loop. The instructions since the previous check
 are ranked by how slow they can be, and the lines of the highest rank share the sample.
+
+A thread that is seen in a call such as ``sleep`` was really there if the sampler did
+not wait for the GIL. Only Linux counts such waits. Elsewhere, only a delay of 20 ms
+counts, and only if one thread is being sampled.
+
+A computation of less than 5 ms before a wait is seen only in that wait. The sample then
+goes to the computation that the span has been alternating with its waits, or else to
+the code since the previous wait. If a longer computation follows instead, that one is
+charged.
 """
 
 import dis

@@ -3,6 +3,17 @@
 Those trace only a connection's default cursors, through a proxy or by replacing its
 ``cursor_factory``. Both change what the program sees, so neither is used, except for
 the proxies of the MySQL drivers.
+
+Each of these calls has one span:
+
+- psycopg2: ``execute``, ``executemany``, ``callproc`` and the ``copy_`` methods, for
+  named cursors and any class given as ``cursor_factory`` or ``connection_factory``. A
+  cursor that is constructed directly, or by a factory that is not a class, has none.
+- psycopg 3: ``execute``, ``executemany``, ``stream`` and ``copy`` of every cursor
+  class.
+- asyncpg: ``execute``, ``executemany``, and the ``fetch`` and ``copy_`` methods.
+- `sqlite3`: ``execute``, ``executemany`` and ``executescript`` of connections and
+  cursors.
 """
 
 # ruff: noqa: ANN401, SLF001  # the drivers are optional, and have no public hooks

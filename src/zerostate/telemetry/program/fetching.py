@@ -3,6 +3,10 @@
 SQLite and server-side cursors do most of their work after ``execute`` has returned, and an
 HTTP client may return before the body has arrived. The span grows by the duration of each
 fetch or read, but not by the program's time between them.
+
+Such a span is exported when its cursor or body is exhausted, closed or dropped, and at
+the latest with its parent. The instrumentations' duration metrics omit this time, and
+the unbuffered cursors of the MySQL drivers are not timed.
 """
 
 # ruff: noqa: ANN401  # the cursors of any driver

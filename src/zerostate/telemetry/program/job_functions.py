@@ -1,4 +1,8 @@
-"""The functions that ``zerostate run --job`` names, each of whose calls is a trace."""
+"""The functions that ``zerostate run --job`` names, each of whose calls is a trace.
+
+The functions are also traced in subprocesses. The job of a generator lasts from its
+first item to its last, and each job links to the span in which it was called.
+"""
 
 # ruff: noqa: ANN401  # the arguments are passed on
 

@@ -1,6 +1,10 @@
 """Adapters between queue libraries and `job_spans`.
 
 Each stores a job's headers where a worker that is not traced ignores them.
+
+RQ's are in a field of the job's Redis hash, Dramatiq's in the message's options, and
+those of ``django-tasks-db`` in the column ``args_kwargs``. Huey's follow the pickled
+message; with another format, its jobs have no link or wait.
 """
 
 # ruff: noqa: ANN401, SLF001  # the libraries are optional, and have no public hooks

@@ -1,4 +1,13 @@
-"""The installed package that a command launches, which is then the application."""
+"""The installed package that a command launches, which is then the application.
+
+A package is launched by its command, by ``-m``, or as a server's
+``package.module:app``, and subprocesses inherit it. Code outside site-packages takes
+precedence, so that a tool does not hide the code that it runs. Servers and runners such
+as ``flask``, ``celery`` and ``pytest`` are never the application.
+
+Its version is not the service's if it appears to be a framework: an argument names a
+Python file or another module, or code in the working directory imports the package.
+"""
 
 import os
 import re

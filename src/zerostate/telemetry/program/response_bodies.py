@@ -3,6 +3,10 @@
 The instrumentations end the span when the client returns, which may be right after the
 headers. Their response hooks attach a `Body` to the object that the program reads. Its
 class gets wrappers that time the reads, so that the program sees the same objects and types.
+
+From its first read, a call counts as running, so an endless stream is a running span.
+Reads are not timed if the program has a span processor or its own tracer provider, or
+applies the instrumentation itself.
 """
 
 # ruff: noqa: ANN401, SLF001  # the clients are optional, and get an attribute of ours

@@ -1,4 +1,9 @@
-"""The Git revision of a program, read from ``.git`` because starting Git is slower."""
+"""The Git revision of a program, read from ``.git`` because starting Git is slower.
+
+The repository is that of the script; for ``-m`` and installed commands, it is that of
+the working directory. Each process reads it when it starts, and a forked worker keeps
+its parent's revision.
+"""
 
 import re
 from contextlib import suppress

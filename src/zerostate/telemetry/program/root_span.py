@@ -1,4 +1,18 @@
-"""The span that covers a whole script, and its propagation to threads."""
+"""The span that covers a whole script, and its propagation to threads.
+
+It stops being the parent of new spans, and gets ``zerostate.long_running``, when:
+
+- a known server library binds a socket, or the main thread accepts a TCP connection or
+  starts a worker;
+- a function of ``--job`` is called;
+- a server span of another protocol than HTTP starts inside it, as in an MCP server on
+  standard input;
+- the program has traced messages or remote calls, and has run for 30 seconds; or
+- the script has more than `MAX_SCRIPT_SPANS` spans.
+
+A script that handles SIGINT or SIGTERM and then exits with code 0 gets the attribute
+too. A Python program that replaces the script through ``os.exec*`` continues the span.
+"""
 
 import functools
 import os

@@ -1,4 +1,16 @@
-"""The message about a program that keeps working outside any request or job."""
+"""The message about a program that keeps working outside any request or job.
+
+A script is reported if it is still one trace after `LONG_RUN_S`. A server or a worker
+is reported if one of the application's functions has run at least twice within
+`WINDOW_S`, and for a second in total, outside all spans. Each function is named once,
+so a slow start-up does not hide later work. A script of any duration is also reported
+at exit if it has spans, no job was traced, and one of its libraries handles SIGTERM, as
+workers such as arq do.
+
+Suggestions need stack sampling, and a process in which no trace has been sampled out.
+There is no message after a call of a ``--job`` function, with ``--output``, under a
+test runner, or if the program has its own tracer provider.
+"""
 
 import mmap
 import os

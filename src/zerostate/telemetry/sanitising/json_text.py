@@ -2,6 +2,9 @@
 
 Works on slices of the source, so numbers, escapes and duplicate keys that are kept stay
 exactly as they were written.
+
+Long strings are shortened first. If necessary, the first elements of arrays and the
+last members of objects are dropped.
 """
 
 import json

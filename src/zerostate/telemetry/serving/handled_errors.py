@@ -4,6 +4,10 @@ Python has no cheap hook for caught exceptions. But code that turns one into a r
 nearly always logs, formats a traceback, or builds or sends the response while it handles
 the exception. At those moments, the server span notes `sys.exception`, and it records the
 latest if it fails without an exception.
+
+An ``except`` clause that does none of this goes unnoticed, and a 4xx response records
+no exception. The spans of a program's own tracer provider get only the exceptions that
+Django middleware handles.
 """
 
 # ruff: noqa: ANN401  # the arguments are passed on

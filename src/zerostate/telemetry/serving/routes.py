@@ -1,4 +1,12 @@
-"""The most specific route of a request, from what its routers have left behind."""
+"""The most specific route of a request, from what its routers have left behind.
+
+A route includes the prefix of a mounted application: ``/items/{id}`` in an application
+at ``/v2`` is ``/v2/items/{id}``. An instrumentation omits the prefix if only WSGI
+middleware or the server sets it (``SCRIPT_NAME``). Without an instrumentation, the
+route comes from Werkzeug's router (Quart), or from a template or path parameters in the
+scope or environment (Litestar, Bottle). If there are none, as with CherryPy, the span
+is named after the path.
+"""
 
 from collections.abc import Mapping
 from typing import Final, NamedTuple

@@ -2,6 +2,10 @@
 
 Instrumentations end their span when the view returns, which is before a stream does its
 work. Its time and its exception would be lost, and each of its calls would be a trace.
+
+The span still ends before the body under Pyramid and uWSGI, under Flask and Falcon if
+the stream has a ``Content-Length``, and if an instrumentation uses the program's own
+tracer provider.
 """
 
 from typing import Final, final

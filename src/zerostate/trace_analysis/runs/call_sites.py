@@ -1,4 +1,8 @@
-"""The source lines of recorded calls, and whether they belong to a test or to the application."""
+"""The source lines of recorded calls, and whether they belong to a test or to the application.
+
+Test code is a file in a directory ``test`` or ``tests``, or one named ``test_*.py``,
+``*_test.py``, ``tests.py``, ``conftest.py`` or ``factories.py``.
+"""
 
 import re
 from collections import Counter, defaultdict

@@ -2,6 +2,14 @@
 
 This module runs before the tracer, so it imports only modules that are built in or
 frozen, which no file of the program can shadow.
+
+A fallback finder at the end of `sys.meta_path` loads the tracer's packages from the
+launcher's environment. An instrumentation works only with the support modules of its
+own release, so one from that environment imports them from there too.
+
+The program's path may contain modules with standard names, such as ``email.py``. While
+the tracer loads code, those names refer to the standard modules. A Python subprocess
+that starts during that time is not traced.
 """
 
 import os
