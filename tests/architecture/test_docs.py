@@ -33,10 +33,8 @@ EXECUTED_DOCUMENTS = [
     ROOT / "README.md",
     # The example of pytest.md is a test module, not a program.
     *sorted(set(DOCS.glob("instrument/*.md")) - {DOCS / "instrument" / "pytest.md"}),
-    *(
-        DOCS / "reference" / f"{name}.md"
-        for name in ("export", "go-api", "payment", "peers", "programs", "telemetry")
-    ),
+    *(DOCS / "network" / f"{n}.md" for n in ("payment", "peers", "writing-tasks")),
+    DOCS / "reference" / "go-api.md",
     DOCS / "reference" / "api.md",
     DOCS / "internals" / "channels.md",
 ]
@@ -97,9 +95,18 @@ def needs_peers(block: Block) -> bool:
     return block.path.name == "api.md" and "zerostate.client" in block.text
 
 
+def marks_phases(block: Block) -> bool:
+    """Return whether `block` is a task, which writes to standard error on purpose."""
+    return "::group::" in block.text
+
+
 @pytest.mark.parametrize(
     "block",
-    [b for b in all_blocks({"python"}, EXECUTED_DOCUMENTS) if not needs_peers(b)],
+    [
+        block
+        for block in all_blocks({"python"}, EXECUTED_DOCUMENTS)
+        if not needs_peers(block) and not marks_phases(block)
+    ],
     ids=location,
 )
 def test_python_examples_run_and_export_their_spans(
@@ -194,7 +201,7 @@ def test_decision_records_are_numbered_consecutively_and_indexed() -> None:
 
 
 def test_task_reference_lists_exactly_the_registered_spans() -> None:
-    reference = (ROOT / "docs" / "reference" / "tasks.md").read_text()
+    reference = (ROOT / "docs" / "network" / "tasks.md").read_text()
     section = reference.partition("## Spans of a task")[2].partition("\n## ")[0]
     listed = set(
         re.findall(

@@ -11,8 +11,7 @@ from kit.programs import ROOT, load_tool
 tool = load_tool("build_programs")
 SNIPPETS = {
     block.language: block.text
-    for page in ("network/writing-tasks.md", "reference/programs.md")
-    for block in blocks(ROOT / "docs" / page)
+    for block in blocks(ROOT / "docs" / "network" / "writing-tasks.md")
 }
 ASSEMBLYSCRIPT = "assemblyscript@0.28.20"
 

@@ -1,4 +1,4 @@
-"""Independent verification of the "Guild" test vectors in docs/reference/protocol.md.
+"""Independent verification of the test vectors in docs/reference/guild-vectors.json.
 
 `computed` uses only the protobuf wire format, RFC 0002 and `cryptography` primitives.
 Its output must match the document, and ZeroState must produce or decode the same bytes.
@@ -18,7 +18,6 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from architecture.markdown import blocks
 from zerostate.evidence.identity import Identity
 from zerostate.guild import keys, log, membership, messaging, transitions
 from zerostate.guild.keys import EpochKey, KeyRing, MemberKey, unwrap_key
@@ -27,7 +26,7 @@ from zerostate.guild.membership import JoinRequest, sign_join, sign_leave
 from zerostate.guild.messaging import DecryptedMessage, open_body
 from zerostate.guild.transitions import create_transition, sign_transition
 
-DOCUMENT = Path(__file__).parents[3] / "docs" / "reference" / "protocol.md"
+DOCUMENT = Path(__file__).parents[3] / "docs" / "reference" / "guild-vectors.json"
 GUILD = "guild-" + "0f" * 16
 CREATED_NS = 1_800_000_000_000_000_000
 EXPIRES_NS = CREATED_NS + 3600 * 10**9
@@ -194,9 +193,7 @@ def computed():
 
 
 def documented():
-    parsed = [json.loads(b.text) for b in blocks(DOCUMENT) if b.language == "json"]
-    (vectors_block,) = [block for block in parsed if "guild_vectors" in block]
-    return vectors_block
+    return json.loads(DOCUMENT.read_text())
 
 
 def test_documented_vectors_match_independent_computation():
