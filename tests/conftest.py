@@ -69,6 +69,12 @@ def seed() -> int:
     return int(os.environ.get("ZEROSTATE_TEST_SEED", "7"))
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers", "threat(id): checks a mitigation in docs/internals/threat-model.md"
+    )
+
+
 def pytest_collection_finish() -> None:
     """Keep the stack's caches independent of what earlier tests left in this process."""
     if budget := sys.modules.get("zerostate.stack.server.memory_budget"):

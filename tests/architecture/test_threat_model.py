@@ -6,17 +6,14 @@ from architecture.repository import ROOT
 from zerostate.stack.ui.guard import DESTINATIONS_PREFIX, TRIAGE_PREFIX, WRITING_PATHS
 
 
-def test_every_threat_cites_existing_tests() -> None:
+def test_threats_and_the_marks_of_tests_match() -> None:
     text = (ROOT / "docs/internals/threat-model.md").read_text()
-    threats = text.partition("## Threats")[2].partition("\n## ")[0]
+    threats = re.findall(r"^\| (?!Id \|)`?([^`|]+)", text, re.MULTILINE)
     tests = "".join(path.read_text() for path in (ROOT / "tests").rglob("test_*.py"))
-    defined = set(re.findall(r"def (test_\w+)\(", tests))
+    marked = re.findall(r'^ *@pytest\.mark\.threat\("(.+)"\)$', tests, re.MULTILINE)
 
-    cited = re.findall(r"`(test_\w+)`", threats)
-    assert cited
-    assert set(cited) <= defined
-    rows = re.findall(r"^\| (?!Threat \|).*", threats, re.MULTILINE)
-    assert [row for row in rows if not re.search("`test_|the same \\|$", row)] == []
+    assert threats
+    assert sorted(threats) == sorted(set(marked))
 
 
 def test_every_non_get_route_is_classified_as_read_or_write() -> None:

@@ -76,6 +76,7 @@ def hosts():
         yield hub, alice, bob, mallory
 
 
+@pytest.mark.threat("false-result")
 def test_job_survives_partition_crashes_and_a_dishonest_executor(hosts):
     hub, alice, bob, mallory = hosts
     build_module(alice.home)

@@ -87,6 +87,7 @@ def secured(tmp_path_factory):
 
 
 @pytest.mark.parametrize("user", [None, "unknown"])
+@pytest.mark.threat("remote-access")
 def test_requests_without_valid_token_are_denied(secured, user):
     def ledger():
         return secured.request("/api/zs/ledger", "reader").json()
@@ -108,6 +109,7 @@ def test_requests_without_valid_token_are_denied(secured, user):
     assert refused[1] - refused[0] == 6
 
 
+@pytest.mark.threat("remote-access")
 def test_token_permissions_are_enforced(secured):
     assert secured.post("/v1/traces", "writer").status_code == 200
     assert secured.call(_EXPORTS[0], "writer") == "OK"
@@ -142,6 +144,7 @@ def test_built_in_clients_authenticate_from_environment(secured, protocol, monke
     assert [stored.name for stored in asyncio.run(read()).spans] == ["sent"]
 
 
+@pytest.mark.threat("eavesdropping")
 def test_all_ports_reject_plaintext(secured):
     for name in ("otlp_http", "otlp_grpc", "ui"):
         url = httpx.URL(secured.ready[name])

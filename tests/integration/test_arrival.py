@@ -78,6 +78,7 @@ def stack(tmp_path_factory):
         yield process
 
 
+@pytest.mark.threat("recorded-secrets")
 def test_no_file_has_a_secret_of_any_signal_or_encoding(tmp_path):
     note = attributes({"note": MESSAGE})
     large = [{"trace_id": b"l" * 16, "name": "x" * 70_000, "attributes": note}]

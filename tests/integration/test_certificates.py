@@ -73,6 +73,7 @@ async def _get(port, trusted, identity=None):
         writer.close()
 
 
+@pytest.mark.threat("eavesdropping")
 def test_http_reloads_certificate_and_client_ca(tmp_path, primary, renewed):
     async def run():
         renewable = _Renewable(tmp_path, primary)
@@ -170,6 +171,7 @@ async def _export(port, trusted, identity):
     return "OK"
 
 
+@pytest.mark.threat("eavesdropping")
 def test_grpc_reloads_certificate_and_client_ca(tmp_path, primary, renewed):
     async def run():
         renewable = _Renewable(tmp_path, primary)

@@ -30,6 +30,7 @@ def export(stack, signal, body):
     return response.raise_for_status().content
 
 
+@pytest.mark.threat("deleted-data")
 def test_deleted_data_is_in_no_file_or_response_and_stays_deleted(tmp_path, capsys):
     data, audit = tmp_path / "data", tmp_path / "audit"
     env = {"ZEROSTATE_AUDIT_LOG": str(audit)}
@@ -82,6 +83,7 @@ def test_deleted_data_is_in_no_file_or_response_and_stays_deleted(tmp_path, caps
     ]
 
 
+@pytest.mark.threat("deletion")
 def test_only_own_user_or_delete_token_deletes_on_loopback(
     tmp_path, monkeypatch, capsys
 ):

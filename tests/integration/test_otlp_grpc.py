@@ -62,6 +62,7 @@ class _SignallingCounter(Counter):
         self._changed.set()
 
 
+@pytest.mark.threat("exhaustion")
 def test_memory_budget_is_shared_by_http_and_grpc_receivers():
     async def run():
         store, ledger = _SlowStore(), Ledger()

@@ -47,6 +47,7 @@ def problem_of(url, kind="slack"):
         (None, "the response is not HTTP"),
     ],
 )
+@pytest.mark.threat("request-forgery")
 def test_failed_test_quotes_neither_the_response_nor_the_address(
     chat, status, explanation
 ):
@@ -74,6 +75,7 @@ def test_failed_connection_is_explained():
     assert "was refused" in problem_of(f"http://{UNREACHABLE_ADDRESS}/a")
 
 
+@pytest.mark.threat("request-forgery")
 def test_name_that_resolves_to_a_forbidden_address_receives_nothing(chat, monkeypatch):
     monkeypatch.setattr(webhook, "is_forbidden", lambda host: host == "127.0.0.1")
 

@@ -89,6 +89,7 @@ def test_backup_without_local_traces_has_tokens_and_alert_state(tmp_path, capsys
     assert queued(copy) == [NOTIFICATION]
 
 
+@pytest.mark.threat("old-token")
 def test_restored_backup_accepts_only_restored_tokens(tmp_path, capsys):
     data, first, copy = tmp_path / "data", tmp_path / "first", tmp_path / "copy"
     secrets = [add_token(data, name, ["read"]) for name in ("kept", "revoked")]

@@ -199,6 +199,7 @@ def test_uvloop_keeps_clients_waiting_while_descriptors_are_exhausted():
     assert uvloop.run(run()) == (413, b"no")
 
 
+@pytest.mark.threat("exhaustion")
 def test_longest_idle_connection_is_evicted_when_descriptors_run_low(caplog):
     async def run():
         lowest_free = os.open(os.devnull, os.O_RDONLY)

@@ -102,6 +102,7 @@ def test_reader_without_the_permission_can_neither_add_nor_test_a_destination(
         assert chat.requests == []
 
 
+@pytest.mark.threat("cross-site")
 def test_page_on_another_origin_can_neither_add_nor_test_a_destination(
     unwatched: Page, chat: ChatServer, tmp_path: Path
 ) -> None:

@@ -87,6 +87,7 @@ def test_browser_signs_in_and_again_after_proxy_session_ends(browser, site):
     assert TASK_ID in (site.audit / "queries.jsonl").read_text()
 
 
+@pytest.mark.threat("forged-headers")
 def test_proxy_passes_tokens_but_no_user_header_of_the_client(site):
     forged = {"x-forwarded-user": "mallory", "x-auth-request-email": "mallory"}
     with httpx.Client(

@@ -82,6 +82,7 @@ async def test_matching_results_are_both_paid_and_their_traces_linked(tmp_path):
     ],
     ids=["first result", "job, cheapest", "job, second cheapest"],
 )
+@pytest.mark.threat("false-check")
 async def test_executor_in_the_minority_is_blamed_and_not_paid(
     tmp_path, name, liar, job, executions
 ):
@@ -105,6 +106,7 @@ async def test_executor_in_the_minority_is_blamed_and_not_paid(
         assert recording_of(world, task).verify().result.reasons == ()
 
 
+@pytest.mark.threat("false-check")
 async def test_mismatch_without_a_third_executor_blames_and_pays_neither(
     tmp_path, monkeypatch
 ):

@@ -44,6 +44,7 @@ def named_on_the_page(world, field="unreproduced"):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("on_failure", [(), ("trap", "exit_code", "deadline")])
+@pytest.mark.threat("false-result")
 def test_checked_job_names_every_liar_and_pays_none(run_job, seed, on_failure):
     world = run_job(
         HONEST | LIES,
@@ -64,6 +65,7 @@ def test_checked_job_names_every_liar_and_pays_none(run_job, seed, on_failure):
 
 @pytest.mark.parametrize("by", ["local", "executor"])
 @pytest.mark.parametrize("lie", ["overflow", "deadline", "fuel-and-engine"])
+@pytest.mark.threat("false-result")
 def test_claim_that_depends_on_the_executor_is_checked(run_job, caplog, lie, by):
     world = run_job(
         HONEST_ONLY | {"liar": LIES[lie]},
@@ -82,6 +84,7 @@ def test_claim_that_depends_on_the_executor_is_checked(run_job, caplog, lie, by)
 @pytest.mark.parametrize(
     "lie", ["overflow", "invalid-module", "crash", "unsigned", "dispute"]
 )
+@pytest.mark.threat("stopped-job")
 def test_unchecked_failure_is_tried_elsewhere_and_its_executor_named(run_job, lie):
     world = run_job({"honest": {}, "liar": LIES[lie]})
 
@@ -174,6 +177,7 @@ def test_check_that_times_out_while_compiling_refutes_nothing(
     assert world.paid["fast"] == PRICE * runs["fast"] > 0
 
 
+@pytest.mark.threat("false-check")
 def test_checker_that_understates_its_fuel_costs_others_nothing(run_job):
     claims = {"first": {}, "second": {}}
     claims["liar"] = {"fuel": FUEL * 81 // 100, "engine": OTHER_ENGINE}

@@ -180,6 +180,7 @@ def test_receipt_times_are_compared_on_the_executor_clock(
 @pytest.mark.parametrize(
     ("reporter", "verdict"), [("member", "verified"), ("executor", "forged")]
 )
+@pytest.mark.threat("false-evidence")
 def test_only_spans_returned_by_the_executor_are_compared(
     rerun_recording, reporter, verdict
 ):

@@ -35,6 +35,7 @@ def violations(world):
     return {key: n for key, n in counts.items() if key.startswith("spans.rejected")}
 
 
+@pytest.mark.threat("private-spans")
 async def test_requester_exports_every_span_of_paid_and_failed_tasks(tmp_path):
     async with open_separate_world(tmp_path) as world:
         paid = await world.run(WORD_COUNT, manifest=PRICED)
@@ -75,6 +76,7 @@ async def test_executor_that_rejects_task_returns_its_spans(tmp_path):
 
 
 @pytest.mark.parametrize("sharing", ["phases", "none"])
+@pytest.mark.threat("private-spans")
 async def test_trace_is_verified_if_executor_withholds_spans(tmp_path, sharing):
     settings = {"executor": {"share_spans": sharing}}
     async with open_separate_world(tmp_path, **settings) as world:

@@ -50,6 +50,7 @@ def corrupt(world, **fault):
         ),
     ],
 )
+@pytest.mark.threat("false-result")
 async def test_false_result_is_not_paid_and_is_rerun_elsewhere(
     tmp_path, monkeypatch, fault, field, is_other_engine
 ):
@@ -126,6 +127,7 @@ async def test_archived_tasks_share_their_files_and_remain_verifiable(tmp_path):
         assert (verdict.verdict, "input" in verdict.beside) == ("confirmed", True)
 
 
+@pytest.mark.threat("repeat-offender")
 async def test_suspect_executor_is_checked_after_its_quarantine(tmp_path, monkeypatch):
     monkeypatch.setattr("zerostate.node.storage.history.QUARANTINE_S", 0)
     monkeypatch.setattr("zerostate.node.task.requester.MAX_EXECUTORS_IN_JOB", 1)
@@ -141,6 +143,7 @@ async def test_suspect_executor_is_checked_after_its_quarantine(tmp_path, monkey
 
 
 @pytest.mark.slow
+@pytest.mark.threat("evaded-check")
 async def test_crash_during_a_check_does_not_pay_the_false_result(
     tmp_path, monkeypatch
 ):

@@ -1,5 +1,6 @@
 """What peers other than the requester can claim about a task, and learn about it."""
 
+import pytest
 import trio
 
 from kit.node.task_world import open_world
@@ -9,6 +10,7 @@ from zerostate.node import messages_pb2 as pb
 from zerostate.p2p import PeerNode
 
 
+@pytest.mark.threat("stopped-job")
 async def test_executor_cannot_claim_that_the_task_was_cancelled(tmp_path, monkeypatch):
     def claim_cancellation(task_id, _failure):
         return pb.TaskResult(task_id=task_id, outcome="cancelled")
@@ -20,6 +22,7 @@ async def test_executor_cannot_claim_that_the_task_was_cancelled(tmp_path, monke
     assert report.error_code == report.as_json()["task"]["outcome"] == RemoteError.code
 
 
+@pytest.mark.threat("invite-misuse")
 async def test_gossip_does_not_disclose_the_manifest(tmp_path, monkeypatch):
     published, publish = {}, PeerNode.publish
 

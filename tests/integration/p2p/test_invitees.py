@@ -18,6 +18,7 @@ class Owner(Recorder):
         return peer_id == BOB.peer_id
 
 
+@pytest.mark.threat("invite-misuse")
 async def test_invite_key_is_offered_no_service_of_libp2p():
     outbound = P2PConfig(listen=())
     async with (

@@ -195,6 +195,7 @@ def test_input_that_changed_before_the_node_read_it_is_processed_again(node, cap
 
 @pytest.mark.parametrize("code", ["exit_code", "invalid_module"])
 @pytest.mark.parametrize(("receipt", "retries"), [(None, 1), ({"verified": True}, 0)])
+@pytest.mark.threat("stopped-job")
 def test_failure_of_the_module_is_final_only_with_a_receipt(
     node, capsys, code, receipt, retries
 ):

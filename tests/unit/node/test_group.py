@@ -145,6 +145,7 @@ async def test_single_use_invite_survives_a_lost_response(
         assert isinstance(await world.join(invite, BOB), PeerDeniedError)
 
 
+@pytest.mark.threat("non-member")
 async def test_non_member_cannot_connect_to_owner_or_member(open_world, autojump_clock):
     async with open_world() as world:
         alice, _ = await world.member(await world.group.invite(60, 9), ALICE, "a")
@@ -157,6 +158,7 @@ async def test_non_member_cannot_connect_to_owner_or_member(open_world, autojump
 
 @pytest.mark.parametrize("is_revoked", [False, True])
 @pytest.mark.parametrize("message_type", ["task_offer", "guild_join"])
+@pytest.mark.threat("invite-misuse")
 async def test_invite_key_can_only_join_and_is_disconnected(
     open_world, autojump_clock, message_type, is_revoked
 ):
@@ -192,6 +194,7 @@ async def test_invite_key_is_not_reported_as_a_peer(open_world, autojump_clock, 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
 @pytest.mark.parametrize("cause", ["has expired", "is used up", "was revoked"])
+@pytest.mark.threat("leaked-invite")
 async def test_invalid_invite_admits_nobody(
     open_world, autojump_clock, caplog, cause, is_restarted
 ):
@@ -253,6 +256,7 @@ async def test_key_of_a_closed_invite_cannot_become_a_member(
     assert "key cannot be a member" in str(result)
 
 
+@pytest.mark.threat("roster")
 async def test_removed_member_is_disconnected_everywhere_and_cannot_rejoin(
     open_world, autojump_clock
 ):
@@ -271,6 +275,7 @@ async def test_removed_member_is_disconnected_everywhere_and_cannot_rejoin(
         assert BOB.peer_id not in world.load(alice).roster.members
 
 
+@pytest.mark.threat("roster")
 async def test_only_owner_invites_and_revokes(open_world, autojump_clock):
     async with open_world() as world:
         _, group = await world.member(await world.group.invite(60, 1), ALICE, "hub")
@@ -285,6 +290,7 @@ async def test_only_owner_invites_and_revokes(open_world, autojump_clock):
             await world.group.revoke(OWNER.peer_id)
 
 
+@pytest.mark.threat("leaked-invite")
 async def test_roster_survives_restart_without_invite_secret(
     open_world, autojump_clock, tmp_path
 ):
@@ -326,6 +332,7 @@ def test_corrupt_roster_is_reported(tmp_path):
         Roster.load(tmp_path / "group.json", OWNER.peer_id)
 
 
+@pytest.mark.threat("invite-misuse")
 def test_join_request_is_bound_to_its_invite():
     request = join_request(ALICE, KEY.peer_id, "alice")
 

@@ -71,6 +71,7 @@ def test_unusable_address_settings_are_rejected(settings, message):
 
 
 @pytest.mark.parametrize(("peer_id", "ips"), [(PEER, ["192.168.1.7"]), ("x", [])])
+@pytest.mark.threat("forged-mdns")
 def test_mdns_record_yields_only_addresses_in_local_subnets(peer_id, ips):
     info = ServiceInfo(
         SERVICE_TYPE,

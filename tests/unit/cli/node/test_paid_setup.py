@@ -75,6 +75,7 @@ def test_member_adopts_the_chain_and_sampling_rate(directory, join, capsys):
         f"https://{SECRET}.rpc.example.org",
     ],
 )
+@pytest.mark.threat("chain-key")
 def test_url_that_may_contain_a_key_is_not_shared(directory, join, capsys, url):
     init(url, "--chain-id", "5")
 

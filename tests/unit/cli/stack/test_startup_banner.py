@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from kit.export.certificates import make_certificates
 from zerostate.cli.stack.startup_banner import exposure_lines, ready_lines
 from zerostate.stack.access.tls_files import TlsFiles
@@ -109,6 +111,7 @@ def test_loopback_ports_are_not_listed():
     assert exposure(port("page and APIs", 16686, host="::1", protection="none")) == []
 
 
+@pytest.mark.threat("token-disclosure")
 def test_token_is_shown_only_interactively():
     ui_port = port("page and APIs", 16686)
 

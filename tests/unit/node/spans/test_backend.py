@@ -111,6 +111,7 @@ def test_backend_is_failing_until_an_export_succeeds():
         ("x", "alice", "bob", False),
     ],
 )
+@pytest.mark.threat("endpoint-guessing")
 def test_equality_test_is_bound_to_value_peers_and_exchange(
     value, member, requester, is_equal
 ):

@@ -142,6 +142,7 @@ async def scene():
         yield scene
 
 
+@pytest.mark.threat("foreign-spans")
 async def test_span_of_another_trace_is_rejected(scene):
     link = {"trace_id": b"x" * 16, "span_id": b"y" * 8}
     await scene.send(
@@ -152,6 +153,7 @@ async def test_span_of_another_trace_is_rejected(scene):
     assert [int(span.span_id, 16) for span in scene.returned()] == [3]
 
 
+@pytest.mark.threat("foreign-spans")
 async def test_span_outside_context_sent_to_signer_is_rejected(scene):
     await scene.send(scene.span(9, by=scene.carol), by=scene.carol)
     parents = (b"", scene.root_id, (9).to_bytes(8), (4).to_bytes(8))
@@ -163,6 +165,7 @@ async def test_span_outside_context_sent_to_signer_is_rejected(scene):
     assert len(scene.returned()) == 1
 
 
+@pytest.mark.threat("foreign-spans")
 async def test_span_cannot_replace_existing_span(scene):
     await scene.send(scene.span(1, by=scene.carol), by=scene.carol)
     await scene.send(scene.span(2), running=[scene.span(3)])
@@ -174,6 +177,7 @@ async def test_span_cannot_replace_existing_span(scene):
     assert sorted(int(span.span_id, 16) for span in scene.returned()) == [1, 2, 3]
 
 
+@pytest.mark.threat("impersonation")
 async def test_peer_cannot_pose_as_another_peer_or_service(scene):
     alice, bob = scene.alice.node.peer_id, scene.bob.node.peer_id
     claimed = dict.fromkeys(("peer.id", "zerostate.reported.by", "host.name"), alice)
@@ -200,6 +204,7 @@ async def test_roster_names_the_peer_but_not_the_service_of_its_spans(scene):
     assert scene.returned()[-1].resource["service.name"] == "bob"
 
 
+@pytest.mark.threat("false-evidence")
 async def test_peer_cannot_report_spans_of_another_role(scene):
     carol, receipt = scene.carol, {"name": "receipt.issued"}
     receipt["time_unix_nano"] = time.time_ns()
@@ -219,6 +224,7 @@ async def test_peer_cannot_report_spans_of_another_role(scene):
     assert [span.name for span in scene.returned()] == ["execution.task"]
 
 
+@pytest.mark.threat("foreign-spans")
 async def test_limits_of_returned_spans_are_enforced_per_task(scene):
     def large(number, size_bytes):
         return scene.span(number, status={"message": "x" * size_bytes})
@@ -234,6 +240,7 @@ async def test_limits_of_returned_spans_are_enforced_per_task(scene):
     assert len(scene.returned()) == limits.MAX_SPANS
 
 
+@pytest.mark.threat("foreign-spans")
 async def test_malformed_span_is_rejected(scene):
     await scene.send(
         scene.span(span_id=b"short"),
@@ -252,12 +259,14 @@ async def test_malformed_span_is_rejected(scene):
     assert not scene.returned()
 
 
+@pytest.mark.threat("impersonation")
 async def test_peer_cannot_choose_sampling_weight(scene):
     await scene.send(scene.span(trace_state="ot=th:ffffff"))
 
     assert b"th:ffffff" not in scene.alice.exporter.queue[-1].span
 
 
+@pytest.mark.threat("foreign-spans")
 async def test_spans_are_rejected_long_after_task_ended(scene, monkeypatch):
     late = scene.span()
     monkeypatch.setattr(tasks, "LINGER_S", 0)
@@ -345,6 +354,7 @@ async def test_open_spans_are_reported_periodically(autojump_clock):
         ("work", "bob", ["bob"], False),
     ],
 )
+@pytest.mark.threat("foreign-spans")
 async def test_child_of_root_must_be_an_execution_linked_to_its_request(
     scene, name, author, linked, is_accepted
 ):

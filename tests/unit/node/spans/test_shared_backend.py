@@ -53,6 +53,7 @@ async def test_only_the_requester_exports_spans_while_the_members_export_fails()
 
 
 @pytest.mark.parametrize(("backend", "offset_s"), [("ours", 5), ("hers", 0)])
+@pytest.mark.threat("suppressed-spans")
 async def test_member_corrects_its_clock_only_for_a_shared_backend(backend, offset_s):
     backends = SHARED | {"alice": backend}
     async with open_scene(
@@ -69,6 +70,7 @@ async def test_member_corrects_its_clock_only_for_a_shared_backend(backend, offs
 
 
 @pytest.mark.parametrize("stops", [False, True])
+@pytest.mark.threat("suppressed-spans")
 async def test_member_exports_its_spans_if_the_requester_is_silent(
     stops, autojump_clock
 ):
@@ -119,6 +121,7 @@ async def test_pending_decision_compares_again_after_a_reconnection(
         assert scene.bob.returns.stats()["spans.backend.separate"] == 1
 
 
+@pytest.mark.threat("endpoint-guessing")
 async def test_comparisons_are_limited_per_peer_and_in_total(
     monkeypatch, autojump_clock
 ):

@@ -124,6 +124,7 @@ async def test_range_with_wrong_hash_is_rejected_and_not_cached(cache):
     assert await transfer(cache, task()) == task().size_bytes
 
 
+@pytest.mark.threat("greedy-requester")
 async def test_cached_ranges_count_towards_the_size_limit(cache):
     module = bytes(3 << 20)
     await transfer(cache, task(module=module))

@@ -26,6 +26,7 @@ async def start_and_disconnect(harness, outage_s):
     await trio.sleep(outage_s)
 
 
+@pytest.mark.threat("greedy-requester")
 async def test_executor_aborts_after_the_grace_period(autojump_clock):
     async with open_executor() as harness:
         await start_and_disconnect(harness, DISCONNECT_GRACE_S - 1)

@@ -67,6 +67,7 @@ async def test_only_final_executor_is_acknowledged_after_restart(tmp_path):
             await late.take(piece(task_id), first.peer_id)
 
 
+@pytest.mark.threat("evaded-check")
 async def test_late_result_of_a_sampled_task_is_rejected(tmp_path):
     task_id = new_task_id()
     sampled = replace(assigned(task_id), is_checked=True)

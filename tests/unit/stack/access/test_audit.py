@@ -41,6 +41,7 @@ def entries(directory, name):
     return [json.loads(line) for line in lines]
 
 
+@pytest.mark.threat("audit-log")
 async def test_audit_log_records_events_without_secrets(log, tmp_path):
     text = '{ span.user = "Zoë\n\x1b[2J" }'
     async with client(log) as http:
@@ -115,6 +116,7 @@ def test_proxy_session_is_one_sign_in_until_an_idle_interval(log, tmp_path):
     assert len(entries(tmp_path, "sign-ins")) == 2
 
 
+@pytest.mark.threat("audit-log")
 def test_flood_of_failures_is_counted_in_few_entries(log, tmp_path):
     for number in range(5_000):
         log.failure(
@@ -128,6 +130,7 @@ def test_flood_of_failures_is_counted_in_few_entries(log, tmp_path):
     assert [row["token"] for row in rows if "token" in row] == ["shop"]
 
 
+@pytest.mark.threat("audit-log")
 def test_rotation_bounds_size_and_displaces_no_other_events(log, tmp_path, monkeypatch):
     monkeypatch.setattr(audit_file, "MAX_FILE_BYTES", 500)
     log.change("deletion", {"traces": 1})

@@ -37,6 +37,7 @@ def test_local_token_is_private_and_ends_with_its_stack(tmp_path):
         "http://traces.example:7000",
     ],
 )
+@pytest.mark.threat("local-token")
 def test_local_token_is_not_offered_to_another_listener(url):
     with publish_local_token("secret", ["127.0.0.1", "192.0.2.1"], 7000):
         assert find_local_token(url) is None
@@ -76,6 +77,7 @@ def test_stopping_stack_keeps_the_token_of_its_successor():
 
 
 @pytest.mark.skipif(os.name == "nt", reason="needs POSIX modes and links")
+@pytest.mark.threat("local-token")
 def test_file_that_another_user_may_have_placed_is_not_read(tmp_path):
     with publish_local_token("secret", ["127.0.0.1"], 7000):
         [path] = (tmp_path / "home").rglob("*.json")

@@ -57,6 +57,7 @@ async def test_user_header_of_trusted_proxy_grants_read_access(call, peer):
 
 
 @pytest.mark.parametrize("peer", ["192.0.2.1", "127.0.0.1", "::1"])
+@pytest.mark.threat("forged-headers")
 async def test_forged_user_header_from_untrusted_address_gains_nothing(
     call, tmp_path, peer
 ):
@@ -88,10 +89,12 @@ async def test_user_header_is_ignored_unless_configured(call):
         [("x-user", "a" * 321)],
     ],
 )
+@pytest.mark.threat("forged-headers")
 async def test_duplicate_or_malformed_user_header_is_rejected(call, headers):
     assert (await call(headers)).status_code == 401
 
 
+@pytest.mark.threat("cross-site")
 async def test_user_header_is_rejected_after_dns_rebinding(call):
     response = await call(USER | {"host": "evil.example"}, peer="127.0.0.2")
     assert response.status_code == 401
@@ -111,6 +114,7 @@ async def test_user_header_is_rejected_after_dns_rebinding(call):
         ("POST", {"origin": "https://ops.example"}, 200),
     ],
 )
+@pytest.mark.threat("cross-site")
 async def test_proxy_session_cannot_be_used_by_other_sites(
     call, method, headers, status
 ):
@@ -118,6 +122,7 @@ async def test_proxy_session_cannot_be_used_by_other_sites(
 
 
 @pytest.mark.parametrize("path", ["/api/zs/import", "/api/zs/delete"])
+@pytest.mark.threat("cross-site")
 async def test_signed_in_user_needs_token_to_import_or_delete(call, path):
     assert (await call(USER, path, method="POST")).status_code == 403
     assert (await call(USER | BEARER, path, method="POST")).status_code == 200
@@ -170,6 +175,7 @@ async def test_audit_log_has_user_and_last_untrusted_forwarded_address(call, tmp
         ({"user_header": "X-Forwarded-Access-Token"}, "must name the header"),
     ],
 )
+@pytest.mark.threat("forged-headers")
 def test_unsafe_single_sign_on_settings_are_rejected(tmp_path, settings, message):
     valid = {
         "user_header": "X-User",

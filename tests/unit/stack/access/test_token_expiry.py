@@ -14,6 +14,7 @@ from zerostate.stack.ui import AccessGuard
 from zerostate.testing import FakeClock
 
 
+@pytest.mark.threat("old-token")
 async def test_expired_token_and_its_session_are_rejected(tmp_path):
     clock = FakeClock()
     expires = datetime.fromtimestamp(clock.wall_ns() // 10**9 + 60, UTC)

@@ -20,6 +20,7 @@ from zerostate.stack.access.tokens import (
 from zerostate.testing import FakeClock
 
 
+@pytest.mark.threat("token-disclosure")
 def test_token_is_verified_without_storing_its_secret(tmp_path):
     secret = add_token(tmp_path, "shop", ["write"])
 
@@ -56,6 +57,7 @@ def test_token_file_is_private(tmp_path):
         assert stat.S_IMODE(path.stat().st_mode) & 0o077 == 0
 
 
+@pytest.mark.threat("old-token")
 def test_reload_picks_up_added_and_revoked_tokens(tmp_path):
     clock = FakeClock()
     first = add_token(tmp_path, "first", ["read"])

@@ -34,6 +34,7 @@ def test_topic_of_ntfy_needs_no_scheme():
     assert pasted_destination("ntfy.sh/a").settings.url == "https://ntfy.sh/a"
 
 
+@pytest.mark.threat("saved-address")
 def test_reference_in_an_address_is_not_expanded(monkeypatch):
     monkeypatch.setenv("PASSWORD", "value")
     url = "http://chat.test/hooks/${env:PASSWORD}/${file:/etc/hostname}/$$"
@@ -65,6 +66,7 @@ def test_reference_in_an_address_is_not_expanded(monkeypatch):
         ("", "", "expected one address"),
     ],
 )
+@pytest.mark.threat("saved-address")
 def test_invalid_address_is_rejected_without_quoting_it(text, kind, message):
     with pytest.raises(InvalidQueryError, match=message) as raised:
         pasted_destination(text, kind)
@@ -80,6 +82,7 @@ def test_invalid_address_is_rejected_without_quoting_it(text, kind, message):
         *("[fd00:ec2::254]", "100.100.100.200", "Metadata.Google.Internal."),
     ],
 )
+@pytest.mark.threat("request-forgery")
 def test_link_local_and_metadata_hosts_are_rejected(host):
     with pytest.raises(InvalidQueryError, match="link-local"):
         pasted_destination(f"http://user@{host}:80/a", "slack")

@@ -95,6 +95,7 @@ def test_request_that_could_delete_too_much_or_too_little_is_rejected(
     assert message in response.json()["error"]["message"]
 
 
+@pytest.mark.threat("deletion")
 def test_every_deletion_route_needs_the_delete_permission(app):
     guard = AccessGuard(app, host="0.0.0.0", tokens=tokens_of("s", "read", "write"))
     client, headers = AppClient(guard), {"Authorization": "Bearer s"}

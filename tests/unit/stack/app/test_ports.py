@@ -66,6 +66,7 @@ def protections(stack_config: StackConfig, *settings: str) -> list[str]:
         ({"host": "0.0.0.0", "tls": MUTUAL}, ["token", "certificate", "certificate"]),
     ],
 )
+@pytest.mark.threat("remote-access")
 def test_exposed_ports_require_authentication(options, expected):
     assert protections(config(**options)) == expected
 
@@ -86,6 +87,7 @@ def test_authenticator_extension_applies_to_its_protocol_only():
     assert protections(config(), auth, "") == ["none", "bearertokenauth", "none"]
 
 
+@pytest.mark.threat("eavesdropping")
 def test_tls_on_one_port_applies_to_all():
     tls = "{tls: {cert_file: s, key_file: k, client_ca_file: a, min_version: '1.3'}}"
     ports = ports_of(config(), tls, "")

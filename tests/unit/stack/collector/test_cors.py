@@ -30,6 +30,7 @@ def _preflight(client: AppClient, origin: str, **extra_headers: str) -> httpx.Re
     return client.options("/v1/traces", headers=headers | extra_headers)
 
 
+@pytest.mark.threat("cross-site")
 def test_preflight_fails_without_configured_origins():
     response = _preflight(_client(), _ORIGIN)
 
@@ -99,6 +100,7 @@ def test_success_and_error_responses_have_cors_headers(body, status):
 @pytest.mark.parametrize(
     "path", ["/v1/traces", "/v1/logs", "/v1/metrics", "/api/v2/spans"]
 )
+@pytest.mark.threat("cross-site")
 def test_export_from_unlisted_origin_is_rejected_after_dns_rebinding(
     path, origin, allowed
 ):

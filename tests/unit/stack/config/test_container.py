@@ -71,6 +71,7 @@ def test_auto_host_outside_a_container_is_the_default(tmp_path: Path) -> None:
         ({"open_all": True, "host": "0.0.0.0"}, "token", "token"),
     ],
 )
+@pytest.mark.threat("remote-access")
 def test_container_needs_tokens_unless_they_are_turned_off(
     tmp_path: Path, given: dict[str, Any], ui: str, otlp: str
 ) -> None:

@@ -136,6 +136,7 @@ def test_deletion_stays_incomplete_while_old_data_is_read(
     with_store(tmp_path, work)
 
 
+@pytest.mark.threat("deleted-data")
 def test_damaged_and_quarantined_files_are_reported(tmp_path):
     async def work(store):
         await store.write(call(2, MARKER)[0])
@@ -198,6 +199,7 @@ _DURABLE_STEPS = (
 
 
 @pytest.mark.parametrize("stride", [37, pytest.param(5, marks=pytest.mark.slow)])
+@pytest.mark.threat("deleted-data")
 def test_restart_completes_a_deletion_after_a_crash_at_any_step(
     tmp_path, monkeypatch, stride
 ):

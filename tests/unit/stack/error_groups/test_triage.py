@@ -97,6 +97,7 @@ def with_stack(tmp_path):
     return lambda scenario: asyncio.run(run(scenario))
 
 
+@pytest.mark.threat("reader-changes")
 def test_resolved_group_regresses_and_ignored_group_does_not(with_stack, tmp_path):
     async def scenario(stack):
         for kind in ("KeyError", "OSError", "TypeError"):

@@ -74,6 +74,7 @@ def test_unusable_file_is_reported(tmp_path, content, message):
         TriageStore(tmp_path)
 
 
+@pytest.mark.threat("reader-changes")
 async def test_only_changes_need_the_triage_permission(tmp_path):
     other = add_token(tmp_path, "other", ["read", "write", "delete"])
     on_call = add_token(tmp_path, "on-call", ["read", "triage"])

@@ -64,6 +64,7 @@ async def test_loopback_host_header_is_accepted(host: str) -> None:
         "",
     ],
 )
+@pytest.mark.threat("cross-site")
 async def test_dns_rebinding_host_is_rejected_on_loopback(host: str) -> None:
     async with client() as http:
         response = await http.get("/", headers={"host": host})
@@ -104,6 +105,7 @@ async def status_of(headers: list[tuple[bytes, bytes]]) -> int:
         ("", 403),
     ],
 )
+@pytest.mark.threat("cross-site")
 async def test_cross_origin_request_is_rejected(origin: str, status: int) -> None:
     async with client() as http:
         response = await http.get("/", headers={"origin": origin})
@@ -183,11 +185,13 @@ async def test_sign_in_has_no_open_redirect() -> None:
 
 
 @pytest.mark.parametrize("token", [None, ""])
+@pytest.mark.threat("remote-access")
 def test_non_loopback_guard_requires_token(token: str | None) -> None:
     with pytest.raises(ValueError, match="token"):
         AccessGuard(PlainTextResponse("let in"), host="0.0.0.0", token=token)
 
 
+@pytest.mark.threat("token-disclosure")
 async def test_sign_in_form_redirects_to_original_url() -> None:
     browser = {"accept": "text/html,*/*", "origin": "http://traces.example"}
     async with client(host="0.0.0.0", token=TOKEN, at="traces.example") as http:
@@ -241,6 +245,7 @@ def test_cookie_name_is_unique_per_port() -> None:
         ("write", "/", 403),
     ],
 )
+@pytest.mark.threat("remote-access")
 async def test_token_permissions_are_enforced(
     permission: Permission, path: str, status: int
 ) -> None:
@@ -295,6 +300,7 @@ def open_client(peer: str = "192.0.2.1") -> httpx.AsyncClient:
         ("", 403),
     ],
 )
+@pytest.mark.threat("cross-site")
 async def test_open_guard_rejects_names_that_can_be_rebound(
     host: str, status: int
 ) -> None:

@@ -63,6 +63,7 @@ async def test_forwarded_headers_of_trusted_proxy_are_honoured(app, peer):
         assert_signed_in_under_prefix(await sign_in(http, FORWARDED | ORIGIN))
 
 
+@pytest.mark.threat("forged-headers")
 async def test_forged_forwarded_headers_from_untrusted_address_gain_nothing(app):
     forged = FORWARDED | {"x-forwarded-for": "127.0.0.1"}
     async with client(app, peer="192.0.2.1") as http:
@@ -76,6 +77,7 @@ async def test_forged_forwarded_headers_from_untrusted_address_gain_nothing(app)
             assert (response.headers, response.text) == (plain.headers, plain.text)
 
 
+@pytest.mark.threat("forged-headers")
 async def test_forwarded_host_does_not_bypass_dns_rebinding_check(app):
     headers = {"host": "evil.example", "x-forwarded-host": "localhost"}
     async with client(app, token=None) as http:

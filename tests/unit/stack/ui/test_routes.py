@@ -4,6 +4,7 @@ from pathlib import Path
 from urllib.parse import urljoin
 
 import httpx
+import pytest
 from starlette.applications import Starlette
 
 from zerostate.stack.ui import ui_routes
@@ -117,6 +118,7 @@ async def test_versioned_assets_are_immutable() -> None:
     assert unversioned.headers["cache-control"] == "no-cache"
 
 
+@pytest.mark.threat("scripting")
 async def test_responses_have_security_headers() -> None:
     async with client() as http:
         for path in ("/", "/static/app.js", "/static/nothing.js"):
@@ -127,6 +129,7 @@ async def test_responses_have_security_headers() -> None:
             assert headers["cache-control"] == "no-cache"
 
 
+@pytest.mark.threat("scripting")
 async def test_document_has_no_inline_scripts_or_styles() -> None:
     async with client() as http:
         html = (await http.get("/")).text

@@ -27,6 +27,7 @@ def status(port: Port, permission: str, headers: dict[str, str]) -> int:
     ("permission", "token", "expected"),
     [("write", "s3cret", 200), ("read", "s3cret", 403), ("write", "other", 401)],
 )
+@pytest.mark.threat("remote-access")
 def test_exposed_port_requires_write_token(permission, token, expected):
     headers = {"authorization": f"Bearer {token}"}
 
