@@ -1,4 +1,4 @@
-"""Signed envelopes are byte-compatible with py-libp2p's (docs/internals/adr/0001)."""
+"""Signed envelopes are byte-compatible with py-libp2p's (docs/internals/network.md)."""
 
 import pytest
 from hypothesis import given, settings
