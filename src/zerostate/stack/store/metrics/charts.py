@@ -1,6 +1,6 @@
 """Evaluation of metric charts from loaded data points, for both backends.
 
-docs/reference/otlp-metrics.md defines each statistic.
+docs/investigate/metrics.md defines each statistic.
 """
 
 from collections import Counter, defaultdict
