@@ -48,7 +48,7 @@ def files() -> Iterator[tuple[str, dict[str, Any]]]:
 def completed(file: dict[str, Any]) -> dict[str, Any]:
     """Complete a configuration fragment so that a Collector can load it.
 
-    As docs/reference/pipeline-components.md describes, an OTLP exporter replaces the ``zerostate`` exporter.
+    As docs/operate/pipelines.md describes, an OTLP exporter replaces the ``zerostate`` exporter.
     """
     file = {"exporters": {"debug": None}, "receivers": {"otlp": None}, **file}
     exporters = file["exporters"]

@@ -173,19 +173,31 @@ def test_otlp_exporter_named_zerostate_stores_locally(kind) -> None:
     assert "instead of sending them" in configuration.left_out[0]
 
 
+REST_OF_FILE = """
+receivers:
+  otlp:
+exporters:
+  zerostate:
+service:
+  pipelines:
+    traces: {{receivers: [otlp], processors: [{traces}], exporters: [zerostate]}}
+    logs: {{receivers: [otlp], processors: [{others}], exporters: [zerostate]}}
+    metrics: {{receivers: [otlp], processors: [{others}], exporters: [zerostate]}}
+"""
+
+
 def test_documented_configurations_parse_without_warnings() -> None:
     docs = Path(__file__).parents[4] / "docs"
-    pages = (
-        "instrument/sampling.md",
-        "operate/pipelines.md",
-        "reference/pipeline-components.md",
-    )
+    pages = ("instrument/sampling.md", "operate/pipelines.md")
     manual = "".join((docs / page).read_text() for page in pages)
-    files = [
-        text
-        for text in re.findall(r"^```yaml\n(.*?)^```", manual, re.MULTILINE | re.DOTALL)
-        if "pipelines:" in text
-    ]
+    examples = re.findall(r"^```yaml\n(.*?)^```", manual, re.MULTILINE | re.DOTALL)
+    files = [text for text in examples if "pipelines:" in text]
+    # These examples show only their processor. Tail sampling supports only traces.
+    for name, others in (("redaction", "redaction"), ("tail_sampling", "")):
+        [text] = [
+            text for text in examples if text.startswith(f"processors:\n  {name}")
+        ]
+        files.append(text + REST_OF_FILE.format(traces=name, others=others))
     assert len(files) >= 2
     for text in files:
         environ = dict.fromkeys(re.findall(r"env:(\w+)", text), "x")
