@@ -17,7 +17,6 @@ from zerostate.stack.traceql.tokens import MAX_QUERY_CHARS
 
 REFERENCE = ROOT / "docs" / "reference" / "traceql.md"
 TEXT = REFERENCE.read_text()
-LIMITS = (ROOT / "docs" / "reference" / "limits.md").read_text()
 QUERIES = [
     line
     for path in documents()
@@ -57,4 +56,4 @@ def test_documented_limits_match_constants():
         *(MAX_SEARCH_TRACES, MAX_STEPS, MAX_POINTS),
         *(MAX_VALUES, MAX_QUERY_CHARS),
     ):
-        assert f"| {limit:,}" in LIMITS
+        assert f"| {limit:,}" in TEXT.partition("## Limits")[2]
