@@ -189,15 +189,6 @@ def test_runtime_lock_is_subset_of_full_lock() -> None:
     )
 
 
-def test_decision_records_are_numbered_consecutively_and_indexed() -> None:
-    directory = ROOT / "docs" / "internals" / "adr"
-    numbered = sorted(directory.glob("[0-9]*.md"))
-    index = (directory / "README.md").read_text()
-
-    assert [int(path.name[:4]) for path in numbered] == list(
-        range(1, len(numbered) + 1)
-    )
-    assert [path.name for path in numbered if f"({path.name})" not in index] == []
 
 
 def test_task_reference_lists_exactly_the_registered_spans() -> None:

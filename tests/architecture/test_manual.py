@@ -38,8 +38,8 @@ def test_every_page_belongs_to_a_section() -> None:
 def test_options_in_the_prose_of_guides_are_in_the_reference() -> None:
     option = re.compile(r"--[a-z][\w-]*")
     known = set(OTHER_OPTIONS)
-    for name in ("cli.md", "run.md", "pytest.md"):
-        known.update(option.findall((DOCS / "reference" / name).read_text()))
+    for name in ("reference/cli.md", "start/trace-your-program.md", "instrument/pytest.md"):
+        known.update(option.findall((DOCS / name).read_text()))
 
     unknown = [
         (page.name, code)
@@ -58,7 +58,5 @@ def test_readme_stays_within_its_word_limit() -> None:
 
 def test_index_lists_every_page() -> None:
     listed = {(DOCS / target.partition("#")[0]).resolve() for target in links(INDEX)}
-    # The decision records have their own index, which test_docs.py checks.
-    records = set(DOCS.glob("internals/adr/*.md")) - {DOCS / "internals/adr/README.md"}
 
-    assert sorted(set(pages()) - records - listed) == []
+    assert sorted(set(pages()) - listed) == []

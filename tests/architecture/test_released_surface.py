@@ -27,7 +27,7 @@ COMPATIBLE = {
 }
 
 REMOVED = ("zerostate task run", "ZEROSTATE_PARENT_PID")
-"""The upgrade page must name each of these."""
+"""The changelog must have an upgrade step for each of these."""
 
 
 def test_released_surface_is_preserved() -> None:
@@ -56,7 +56,7 @@ def test_released_surface_is_preserved() -> None:
 
 @pytest.mark.parametrize("name", REMOVED)
 def test_removed_name_has_an_upgrade_step(name) -> None:
-    assert f"`{name}`" in (ROOT / "docs/operate/upgrade.md").read_text()
+    assert f"`{name}`" in (ROOT / "CHANGELOG.md").read_text()
 
 
 @pytest.mark.parametrize(

@@ -53,9 +53,9 @@ conventions: |
   ## Partial results
 
   `"partial": true` marks an incomplete result: the search timed out, segment files are damaged, a trace has too
-  many links, or [ClickHouse's rollups](clickhouse.md#views-and-rollups) lag. Except for a timeout,
+  many links, or [ClickHouse's rollups](../operate/clickhouse.md#views-and-rollups) lag. Except for a timeout,
   the body also has `warnings`, and the response has the `ZeroState-Partial` header; see
-  [Damage and repair](storage.md#damage-and-repair). Paginated responses contain
+  [Damage and repair](../operate/backup.md#repair-a-damaged-directory). Paginated responses contain
   `nextPageToken` if there may be more results. Clients must ignore unknown response fields, and accept
   unknown values where a field lists its values.
 
@@ -85,7 +85,7 @@ parameters:
   maxAge: accepts a [shared response](#shared-responses) of up to this age, such as `5s`; at most `60s`. With `wait=false`, a busy stack may return one of up to a minute
   wait: "`false` returns the [stored results](#shared-responses) at once"
   separateHealthChecks: "`true` moves [health checks](requests.md#health-checks) from the figures of a service to `healthChecks`"
-  affected: "`true` adds the [users and tenants](requests.md#affected-users) that an incident affected, from its spans"
+  affected: "`true` adds the [users and tenants](../investigate/incidents.md#see-who-was-affected) that an incident affected, from its spans"
   traces: "`true` adds the [queries](requests.md#from-a-figure-to-its-traces) of each operation, or `spansExpired`"
   preview: with `wait=false`, `true` lets the findings of a large range omit rare operations, slow versions and slow attribute values; the response then has `preview`
   incidents: "`true` adds `incidentId` to the findings that an incident explains"
@@ -207,7 +207,7 @@ fields:
   RankedQuery.spanId: the slowest call
   QueryEndpoint.operation: empty for calls outside requests
   Edge.condition: TraceQL condition for the spans that name the topic or one of up to 3 `peers`; may be empty
-  retries: "metrics of the [attempts of jobs that were retried](requests.md#retried-jobs), which the other figures omit"
+  retries: "metrics of the [attempts of jobs that were retried](requests.md#retried-and-scheduled-jobs), which the other figures omit"
   sessions: "metrics of its [WebSockets](requests.md#sessions) that have ended, which the other figures omit"
   rootOperations: the operations by which a service without incoming calls is measured
   statementKeys: the attributes that hold a database statement, in order of precedence
@@ -404,15 +404,15 @@ sections:
       summary: Ends an open incident by accepting its behaviour as normal. This cannot be undone. 400 if it has ended.
       returns: Incident
     /api/zs/findings:
-      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `wait=false`, a busy stack [states what its sample lacks](findings.md#rankings).
+      summary: The `findings` of a sample of traces, ranked by `totalNano`, their estimated total time. With `wait=false`, a busy stack [states what its sample lacks](../investigate/slow-requests.md#limits).
       query: start end since service environment preview incidents maxAge wait
       returns: RankedFindings
     /api/zs/queries:
-      summary: The 100 database statements with the most total time, of `queryCount`; see [Queries](queries.md). Unless `complete`, some minutes have not been counted yet.
+      summary: The 100 database statements with the most total time, of `queryCount`; see [Queries](../investigate/slow-requests.md#rank-endpoints-and-queries). Unless `complete`, some minutes have not been counted yet.
       query: start end since service environment database words@queries wait
       returns: RankedQueries
     /api/zs/gaps:
-      summary: The facts that services do not send, each with a remedy; see [Gaps](gaps.md). Only a gap of the kind `exceptions` has `operations`. Unless `complete`, gaps may be missing.
+      summary: The facts that services do not send, each with a remedy; see [Gaps](frameworks.md#gaps). Only a gap of the kind `exceptions` has `operations`. Unless `complete`, gaps may be missing.
       query: start end since service environment kinds
       returns: Gaps
     /api/zs/errors:
@@ -485,7 +485,7 @@ sections:
       summary: Record `counts` by severity, in steps of `stepNanos` from `startTimeUnixNano`. `traceId` requires a time range here.
       query: start end since service environment words exclude logger severity attributes traceId spanId
     /api/zs/logs/context:
-      summary: A `log` record with the records `before` and `after` it from the same process, oldest first; see [Surrounding lines](logs.md#surrounding-lines). 404 if it is not stored.
+      summary: A `log` record with the records `before` and `after` it from the same process, oldest first; see [Surrounding lines](../investigate/logs.md#surrounding-lines). 404 if it is not stored.
       query: service! id@logs! lines duplicate
       returns: SurroundingLogs
     /api/zs/logs/services:
@@ -626,7 +626,7 @@ sections:
     /tempo/api/metrics/query: TraceQL metrics as one value per series.
   Monitoring:
     /metrics: {summary: Span metrics and the stack's own metrics for Prometheus., media: text/plain}
-    /healthz: Like `/readyz`, and a 200 has the `status` `ok` or `degraded`. The UI port also reports the [evaluation of incidents](storage.md#monitoring-the-evaluation).
+    /healthz: Like `/readyz`, and a 200 has the `status` `ok` or `degraded`. The UI port also reports the [evaluation of incidents](../operate/deploy.md#monitor-it).
     /readyz: 503 if spans cannot be stored, otherwise 200. With `--read-only`, 200 on the UI port and 503 on OTLP/HTTP.
   OTLP/HTTP:
     /v1/traces:
@@ -642,7 +642,7 @@ introductions:
 
     Each route lists the fields of its response, or links to a [type](#response-types) that several responses share.
     A field is a string unless it has a type, which applies to all fields on its line. Nested lists are the fields of objects.
-  Jaeger API: Served on the UI port. See [Search API](query-apis.md#search-api) for parameters.
-  Tempo API: Served on the UI port. See [Tempo API](query-apis.md#tempo-api).
+  Jaeger API: Served on the UI port. See [Search API](../operate/grafana.md#search-api) for parameters.
+  Tempo API: Served on the UI port. See [Tempo API](../operate/grafana.md#tempo-api).
   Monitoring: See [Monitoring](../operate/deploy.md#monitor-it).
   OTLP/HTTP: Served on the OTLP/HTTP port. See [OTLP ingestion](ingestion.md#otlp-ingestion) for limits and backpressure.

@@ -29,7 +29,7 @@ introductions:
     Names that the manual does not show are internal, and may change.
 
 command_notes:
-  zerostate run: Its [options](run.md#options) are described with its rules.
+  zerostate run: Its [options](../start/trace-your-program.md#options) are described with its rules.
 
 settings:
   - zerostate.telemetry.config.TelemetryConfig
@@ -240,7 +240,7 @@ examples:
     assert open_manifest(sealed, requester=requester.peer_id) == manifest
     ```
   zerostate.execution.bundle: |
-    [Files](programs.md#files) has the format and an example.
+    [Files](../network/writing-tasks.md#files) has the format and an example.
   zerostate.errors: |
     [The source](../../src/zerostate/errors/__init__.py) lists the exceptions.
   zerostate.testing: |
