@@ -210,7 +210,6 @@ fields:
   retries: "metrics of the [attempts of jobs that were retried](requests.md#retried-and-scheduled-jobs), which the other figures omit"
   sessions: "metrics of its [WebSockets](requests.md#sessions) that have ended, which the other figures omit"
   rootOperations: the operations by which a service without incoming calls is measured
-  statementKeys: the attributes that hold a database statement, in order of precedence
   ErrorOrigin.service: the service at fault
   droppedSpans: by reason
   refusedRequests: by reason

@@ -19,7 +19,7 @@ from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.report import TaskReport
 from zerostate.node.tracing import NodeTracer, TaskSpanRecorder
 
-EXECUTORS = {"a": {}, **{name: {"capabilities": ("wasm",)} for name in "bcde"}}
+EXECUTORS = {"a": {}, **{name: {"capabilities": ("wasm", "seed-2")} for name in "bcde"}}
 FILES = TaskFiles(
     b"module",
     b"input",

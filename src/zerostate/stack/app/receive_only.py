@@ -18,7 +18,7 @@ from zerostate.stack.app.components import WritePath
 from zerostate.stack.app.exporter_health import exporter_warnings
 from zerostate.stack.collector import health_route, readiness_route
 from zerostate.stack.config.settings import StackConfig
-from zerostate.stack.deletion.remainders import forwarding_exporters
+from zerostate.stack.deletion.remaining_copies import forwarding_exporters
 from zerostate.stack.pipelines import Configuration
 from zerostate.stack.pipelines.components import SPAN_METRICS
 from zerostate.stack.pipelines.extensions.remote_sampling import RemoteSamplingSettings

@@ -95,18 +95,18 @@ async def _reasons(
     evidence: EvidenceReader, cause: Attribution, sets: tuple[SpanSet, SpanSet]
 ) -> list[Reason]:
     """Examine the first cause with the sources of an incident."""
-    if cause.case is None:
+    if cause.context is None:
         return []
     now_s, before_s = (
         (each.times[0] / NS_PER_S, each.times[1] / NS_PER_S) for each in sets
     )
-    case = replace(cause.case, ranges=ComparedRanges(now_s, before_s))
+    context = replace(cause.context, ranges=ComparedRanges(now_s, before_s))
     if now_s == before_s:
         # Logs and metrics cannot be divided between two sets of the same time.
-        return await evidence.without_signals().reasons(case)
-    services = {each.name for each in case.origins}
+        return await evidence.without_signals().reasons(context)
+    services = {each.name for each in context.origins}
     meters = await evidence.meters(services, before_s, now_s)
-    return await evidence.reasons(replace(case, meters=meters))
+    return await evidence.reasons(replace(context, meters=meters))
 
 
 async def _samples(reader: Reader, sets: tuple[SpanSet, SpanSet]) -> list[Spans]:

@@ -44,7 +44,11 @@ from zerostate.trace_analysis.incidents.measure.saturation import (
     Source,
 )
 from zerostate.trace_analysis.incidents.measure.selectors import identity_of
-from zerostate.trace_analysis.incidents.reasons.case import Case, LogPattern, SpanDetail
+from zerostate.trace_analysis.incidents.reasons.context import (
+    LogPattern,
+    ReasonContext,
+    SpanDetail,
+)
 from zerostate.trace_analysis.incidents.reasons.logs import is_new_action
 from zerostate.trace_analysis.incidents.reasons.sources import reasons_of
 from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S
@@ -151,16 +155,16 @@ class EvidenceReader:
                 readings += [_reading(name, each) for each in curves]
         return await asyncio.to_thread(Meters, readings)
 
-    async def reasons(self, case: Case) -> list[Reason]:
+    async def reasons(self, context: ReasonContext) -> list[Reason]:
         traces = await sample_traces(
-            self._analysis, await asyncio.to_thread(case.traces)
+            self._analysis, await asyncio.to_thread(context.traces)
         )
-        logs = await self._log_changes(case)
+        logs = await self._log_changes(context)
         flags = await self._logged_flags(traces)
 
         def find() -> list[Reason]:
             with CPU_LIMITER:
-                return reasons_of(case.with_telemetry(_details(traces, flags), logs))
+                return reasons_of(context.with_telemetry(_details(traces, flags), logs))
 
         return await asyncio.to_thread(find)
 
@@ -194,26 +198,26 @@ class EvidenceReader:
                 add(page)
         return found
 
-    async def _log_changes(self, case: Case) -> list[LogPattern]:
+    async def _log_changes(self, context: ReasonContext) -> list[LogPattern]:
         if self.logs is None:
             return []
-        (start_s, end_s), (first_s, last_s) = case.ranges
+        (start_s, end_s), (first_s, last_s) = context.ranges
         # A cause is logged before the first request suffers from it.
         lead_s = ONSET_S if last_s == start_s else 0
         # The time before any telemetry would make every message look new.
-        earliest_s = float(case.timeline.rows["start_s"].min())
+        earliest_s = float(context.timeline.rows["start_s"].min())
         if earliest_s < last_s - lead_s:
             first_s = max(first_s, earliest_s)
         periods = Periods(
             _nanos(first_s, last_s - lead_s), _nanos(start_s - lead_s, end_s + 1)
         )
-        names = list(dict.fromkeys(each.service for each in case.origins))[
+        names = list(dict.fromkeys(each.service for each in context.origins))[
             :MAX_SERVICES
         ]
         scopes = [
-            Scope.of_service(name, case.main.series.environment) for name in names
+            Scope.of_service(name, context.main.series.environment) for name in names
         ]
-        if places := places_of(case.origins):
+        if places := places_of(context.origins):
             scopes.append(Scope.of_places(places))
         return [
             e

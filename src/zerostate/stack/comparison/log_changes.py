@@ -18,7 +18,7 @@ from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
 from zerostate.trace_analysis.incidents.measure import selectors
 from zerostate.trace_analysis.incidents.measure.statistics import rate_evidence
-from zerostate.trace_analysis.incidents.reasons.case import LogPattern
+from zerostate.trace_analysis.incidents.reasons.context import LogPattern
 from zerostate.trace_analysis.incidents.reasons.logs import search_words
 from zerostate.trace_analysis.reading.log_messages import Message, message_of
 from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin

@@ -27,7 +27,7 @@ from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.episodes import episode
 from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.grouping.affected import OperationImpact
-from zerostate.trace_analysis.incidents.holds.situation import Signs
+from zerostate.trace_analysis.incidents.holds.context import Signs
 from zerostate.trace_analysis.incidents.lifecycle import rounds
 from zerostate.trace_analysis.incidents.lifecycle.incident import Severity
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal

@@ -31,7 +31,7 @@ from zerostate.trace_analysis.incidents.measure.charges import Charges
 from zerostate.trace_analysis.incidents.measure.saturation import ComparedRanges, Meters
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.reasons.context import ReasonContext
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.trace_analysis.incidents.shared.thresholds import AFTERMATH_S
 
@@ -111,10 +111,12 @@ class EpisodeBuilder:
             :_MAX_CASES
         ]
         episodes = []
-        for at, (episode, case) in enumerate(pairs):
+        for at, (episode, context) in enumerate(pairs):
             reasons: Sequence[Reason] | None = None
-            origins = await asyncio.to_thread(getattr, case, "origins") if case else ()
-            if case and at in largest:
+            origins = (
+                await asyncio.to_thread(getattr, context, "origins") if context else ()
+            )
+            if context and at in largest:
                 key = (
                     episode.environment,
                     episode.subsystem,
@@ -122,12 +124,12 @@ class EpisodeBuilder:
                     episode.mechanism,
                     episode.start_s,
                 )
-                read_reasons = partial(self._reader.reasons, case)
+                read_reasons = partial(self._reader.reasons, context)
                 # The telemetry that its window gains later says nothing about a finished period.
                 is_finished = episode.end_s < now_s - AFTERMATH_S
                 own = query._replace(volume=(0, 0)) if is_finished else query
-                reasons = await self._evidence(key, own, case.symptoms, read_reasons)
-                if reasons and self._has_grown(key, case.symptoms):
+                reasons = await self._evidence(key, own, context.symptoms, read_reasons)
+                if reasons and self._has_grown(key, context.symptoms):
                     reasons = list(map(_as_partial, reasons))
             if query.healthy_s:
                 reasons = list(filter(is_timeless, reasons or ()))
@@ -223,7 +225,7 @@ def _symptoms(timeline: Timeline, changes: Sequence[Change]) -> list[Symptom]:
 
 def _explain(
     timeline: Timeline, query: EpisodeQuery, found: Sequence[Symptom], meters: Meters
-) -> Sequence[tuple[Episode, Case | None]]:
+) -> Sequence[tuple[Episode, ReasonContext | None]]:
     with CPU_LIMITER:
         if query.changes[0].track.effect is Effect.HANGING:
             return [hanging_episode(timeline, query.changes[0], found, meters)]
@@ -233,10 +235,10 @@ def _explain(
         return [
             (
                 e,
-                case
+                context
                 and replace(
-                    case, ranges=ComparedRanges(case.ranges.during_s, healthy_s)
+                    context, ranges=ComparedRanges(context.ranges.during_s, healthy_s)
                 ),
             )
-            for e, case in pairs
+            for e, context in pairs
         ]

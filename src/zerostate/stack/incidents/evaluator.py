@@ -23,7 +23,7 @@ from zerostate.stack.incidents.acceptances import accepted_times_s
 from zerostate.stack.incidents.archive import SummaryArchive
 from zerostate.stack.incidents.coarsening import coarsen, oldest_affordable_s
 from zerostate.stack.incidents.expired_text import TextEraser
-from zerostate.stack.incidents.namesakes import Namesakes
+from zerostate.stack.incidents.name_collisions import NameCollisions
 from zerostate.stack.incidents.summariser import Offer, Summariser
 from zerostate.stack.incidents.surveys import Surveys
 from zerostate.stack.incidents.tracker import IncidentTracker, Results
@@ -67,7 +67,9 @@ class _State:
 
     def eraser(self) -> TextEraser:
         changes = self.changes.values()
-        return TextEraser(changes, self.summariser, self.tracker.holds.witnessed_s)
+        return TextEraser(
+            changes, self.summariser, self.tracker.holds.other_telemetry_s
+        )
 
 
 @final
@@ -87,7 +89,7 @@ class Evaluator(Consumer):
         evidence = EvidenceReader(sources.analysis, sources.logs, sources.metrics)
         self.surveys: Final = Surveys(data.database, evidence)
         self.offers: Final[list[Offer]] = []
-        self.namesakes: Final = Namesakes()
+        self.name_collisions: Final = NameCollisions()
         self.results = Results()
         self._state: _State | None = None
         self._erasures = 0
@@ -176,7 +178,7 @@ class Evaluator(Consumer):
         self._must_erase_text = False
 
     def _offer(self, batch: Sequence[int], reading: Reading, state: FeedState) -> None:
-        self.namesakes.observe(reading.charges.origins, self.data.now_s())
+        self.name_collisions.observe(reading.charges.origins, self.data.now_s())
         for offer in self.offers:
             offer(batch, reading, state)
 
@@ -331,7 +333,7 @@ class Evaluator(Consumer):
     def _forget(self, state: _State, minutes: Sequence[int]) -> None:
         state.explanations.forget(minutes)
         self.surveys.keep(())
-        self.namesakes.forget()
+        self.name_collisions.forget()
         state.tracker.forget_withdrawn()
         state.needs_scrub = True
 
@@ -384,12 +386,12 @@ class Evaluator(Consumer):
         )
         affordable_s = oldest_affordable_s(archive, disk_bytes, now_s)
         has_changed = state.summariser.expire(now_s - keep_s, affordable_s)
-        witnessed_s = state.tracker.holds.witnessed_s
+        other_telemetry_s = state.tracker.holds.other_telemetry_s
 
         def is_kept(change: Change) -> bool:
             progress = change.progress
             last_s = max(
-                progress.end_s, progress.seen_s, witnessed_s.get(change.key, 0)
+                progress.end_s, progress.seen_s, other_telemetry_s.get(change.key, 0)
             )
             is_recent = last_s >= oldest_s
             return is_recent or int(progress.seen_s // 60) in archive.minutes

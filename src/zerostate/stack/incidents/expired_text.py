@@ -42,9 +42,9 @@ class TextEraser:
         self,
         changes: Collection[Change],
         summariser: Summariser,
-        witnessed_s: Mapping[str, float],
+        other_telemetry_s: Mapping[str, float],
     ) -> None:
-        self._witnessed_s = witnessed_s
+        self._other_telemetry_s = other_telemetry_s
         self._span_minutes = summariser.counts
         minutes = list(summariser.archive.minutes.items())
         self._log_minutes = {number for number, each in minutes if each.logs}
@@ -70,7 +70,7 @@ class TextEraser:
         track = self._track(change.track)
         if track != change.track and track.effect is Effect.SILENT and change.is_open:
             # Without its name, the return of the operation could never end the silence.
-            end_s = self._witnessed_s.get(change.key, change.progress.end_s)
+            end_s = self._other_telemetry_s.get(change.key, change.progress.end_s)
             closed = change.progress._replace(status=Status.ADOPTED, end_s=end_s)
             change = replace(change, checkpoints=(closed,))
         limits = tuple((self._series(series), level) for series, level in change.limits)

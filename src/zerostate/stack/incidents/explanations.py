@@ -38,12 +38,12 @@ from zerostate.trace_analysis.incidents.lifecycle.present import (
     without_later_faults,
 )
 from zerostate.trace_analysis.incidents.lifecycle.recurrence import assemble
-from zerostate.trace_analysis.incidents.lifecycle.remainders import (
+from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
+from zerostate.trace_analysis.incidents.lifecycle.unexplained import (
     harmless_incidents,
     unexplained,
     with_bypass,
 )
-from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.messages import CONTEXT_MINUTES
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
@@ -183,7 +183,7 @@ class StoredExplanations:
     async def incidents(
         self,
         changes: Sequence[Change],
-        witnessed_s: Mapping[str, float],
+        other_telemetry_s: Mapping[str, float],
         records: Collection[IncidentRecord],
         now_s: float,
     ) -> Outcome:
@@ -205,18 +205,20 @@ class StoredExplanations:
             parts = own
             if stage:
                 harmless = harmless_incidents(_episodes_of(explained))
-                remainders = unexplained(own, [*incidents, *harmless], self._archive)
-                parts = await asyncio.to_thread(list, remainders)
+                rest = unexplained(own, [*incidents, *harmless], self._archive)
+                parts = await asyncio.to_thread(list, rest)
             found |= {each.key: each for each in parts}
             # Only the changes of subsystems and of whole requests are explained together.
             groups = clusters(parts) if stage <= 1 else ([each] for each in parts)
             for cluster in sorted(groups, key=lambda each: -each[0].start_s):
                 first, last = await self._explain_cluster(cluster, explained, now_s)
                 last = without_later_faults(last, cluster, episodes)
-                episodes += up_to_date(first, last, found, witnessed_s)
+                episodes += up_to_date(first, last, found, other_telemetry_s)
                 latest += last
             if parts:
-                incidents = assemble(episodes, found, witnessed_s, latest, records)
+                incidents = assemble(
+                    episodes, found, other_telemetry_s, latest, records
+                )
         if not self._awaits_signals:
             self._volumes = Volumes(self._evidence, self._sources.journals)
         incidents = [with_bypass(each, changes) for each in incidents]

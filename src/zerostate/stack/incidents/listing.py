@@ -36,7 +36,7 @@ from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.holds import spans_missing
-from zerostate.trace_analysis.incidents.holds.situation import PAST_S
+from zerostate.trace_analysis.incidents.holds.context import PAST_S
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident, short_hash
 from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord, Kind
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
@@ -390,7 +390,9 @@ class IncidentListing:
             notice = _blind_spots(
                 blind, results.early_spans if end_s > now_s - MAX_IDLE_S else 0
             )
-        notice = notice or self.evaluator.namesakes.notice(service, environment, now_s)
+        notice = notice or self.evaluator.name_collisions.notice(
+            service, environment, now_s
+        )
         bodies = self.encode(found[:MAX_INCIDENTS])
         holds = [held_change_json(*each, now_s) for each in _one_per_symptom(held)]
         holds = [

@@ -10,7 +10,7 @@ from zerostate.stack.derived.presence import Presence
 from zerostate.trace_analysis.incidents.detector.silences import longest_usual_s
 from zerostate.trace_analysis.incidents.detector.traffic import is_production
 from zerostate.trace_analysis.incidents.holds.activity import Activity
-from zerostate.trace_analysis.incidents.holds.situation import PAST_S, PAST_STEP_S
+from zerostate.trace_analysis.incidents.holds.context import PAST_S, PAST_STEP_S
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_STEPS,
     DAY_S,

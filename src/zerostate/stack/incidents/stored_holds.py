@@ -13,19 +13,19 @@ from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.archive import COARSE_S
 from zerostate.stack.incidents.expired_text import TextEraser
+from zerostate.stack.incidents.other_telemetry import OtherTelemetry
 from zerostate.stack.incidents.summariser import Summariser
-from zerostate.stack.incidents.witnesses import Witnesses
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.incidents.detector.traffic import Traffic
 from zerostate.trace_analysis.incidents.holds import overload
-from zerostate.trace_analysis.incidents.holds.rules import applicable, holds_of
-from zerostate.trace_analysis.incidents.holds.situation import (
+from zerostate.trace_analysis.incidents.holds.context import (
     PAST_S,
     PAST_STEP_S,
+    HoldContext,
     Signs,
-    Situation,
 )
+from zerostate.trace_analysis.incidents.holds.rules import applicable, holds_of
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Observer, Track
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -62,7 +62,7 @@ class StoredHolds:
 
     Attributes:
         current: The hold that applies to each change, by key.
-        witnessed_s: For open silences, the time of the latest other telemetry.
+        other_telemetry_s: For open silences, the time of the latest other telemetry.
     """
 
     def __init__(
@@ -76,16 +76,16 @@ class StoredHolds:
         self._database, self._summariser = database, summariser
         self._problems = problems
         self._rejections_s = sources.rejections_s
-        self._witnesses = Witnesses(sources, summariser)
+        self._other_telemetry = OtherTelemetry(sources, summariser)
         self._records = database.records("holds", HoldRecord)
         self._is_stale = True
-        self.witnessed_s = database.records("witnesses", float)
+        self.other_telemetry_s = database.records("witnesses", float)
         self.current: dict[str, Hold] = {}
 
     def save_all(self) -> None:
         """Write the state to a new database. Blocks."""
         self._database.update_records("holds", {}, self._records)
-        self._database.update_records("witnesses", {}, self.witnessed_s)
+        self._database.update_records("witnesses", {}, self.other_telemetry_s)
 
     def erase_text(self, eraser: TextEraser) -> None:
         """Rename the stored keys, which change when operation names are erased. Blocks.
@@ -94,7 +94,7 @@ class StoredHolds:
         """
         self._save(
             {eraser.key(key): each for key, each in self._records.items()},
-            {eraser.key(key): at_s for key, at_s in self.witnessed_s.items()},
+            {eraser.key(key): at_s for key, at_s in self.other_telemetry_s.items()},
         )
 
     def lapsed_s(self, change: Change) -> float:
@@ -106,18 +106,22 @@ class StoredHolds:
     async def update(
         self, changes: Collection[Change], now_s: float, *, has_changed: bool
     ) -> bool:
-        """Decide the holds, and return whether they or `witnessed_s` have changed.
+        """Decide the holds, and return whether they or `other_telemetry_s` have changed.
 
         `has_changed` means that summaries have changed since the last call.
         """
-        old = self.current, self.witnessed_s
+        old = self.current, self.other_telemetry_s
         silences = [each for each in changes if each.track.effect is Effect.SILENT]
         signs = {}
         for change in silences:
             known = self._records.get(change.key)
-            # Up to format 4, only the silences with a witness had an entry.
-            earlier = known.signs if known else Signs(change.key in self.witnessed_s)
-            signs[change.key] = await self._witnesses.signs(change, earlier, now_s)
+            # Up to format 4, only the silences with other telemetry had an entry.
+            earlier = (
+                known.signs if known else Signs(change.key in self.other_telemetry_s)
+            )
+            signs[change.key] = await self._other_telemetry.signs(
+                change, earlier, now_s
+            )
         self._is_stale |= has_changed
         records = await asyncio.to_thread(self._decide_all, changes, signs, now_s)
         watched = [
@@ -125,26 +129,30 @@ class StoredHolds:
             for each in silences
             if each.is_open and not any(e.is_final for e in records[each.key].holds)
         ]
-        witnessed_s = await self._witnesses.update(watched, self.witnessed_s, now_s)
-        if (records, witnessed_s) != (self._records, self.witnessed_s):
-            await asyncio.to_thread(self._save, records, witnessed_s)
-        delayed = self._witnesses.delayed(silences, now_s)
+        other_telemetry_s = await self._other_telemetry.update(
+            watched, self.other_telemetry_s, now_s
+        )
+        if (records, other_telemetry_s) != (self._records, self.other_telemetry_s):
+            await asyncio.to_thread(self._save, records, other_telemetry_s)
+        delayed = self._other_telemetry.delayed(silences, now_s)
         self.current = {}
         for change in changes:
-            lasted_s = max(_end_s(change), witnessed_s.get(change.key, 0))
+            lasted_s = max(_end_s(change), other_telemetry_s.get(change.key, 0))
             hold = applicable(records[change.key].holds, change.start_s, lasted_s)
             if not hold or hold.is_listed:
                 hold = delayed.get(change.key, hold)
             if hold:
                 self.current[change.key] = hold
-        return old != (self.current, self.witnessed_s)
+        return old != (self.current, self.other_telemetry_s)
 
     def _save(
-        self, records: dict[str, HoldRecord], witnessed_s: dict[str, float]
+        self, records: dict[str, HoldRecord], other_telemetry_s: dict[str, float]
     ) -> None:
         self._database.update_records("holds", self._records, records)
-        self._database.update_records("witnesses", self.witnessed_s, witnessed_s)
-        self._records, self.witnessed_s = records, witnessed_s
+        self._database.update_records(
+            "witnesses", self.other_telemetry_s, other_telemetry_s
+        )
+        self._records, self.other_telemetry_s = records, other_telemetry_s
 
     def _decide_all(
         self, changes: Collection[Change], signs: Mapping[str, Signs], now_s: float
@@ -173,12 +181,12 @@ class StoredHolds:
                 if old and (not has_summaries or (is_same and new[1] <= old[1])):
                     new = old
                 else:
-                    situation = past.situation(
+                    context = past.hold_context(
                         change, new, earlier[track][:], outages[track][:]
                     )
                     stored = old.holds if old else []
                     with CPU_LIMITER:
-                        holds = holds_of(situation, stored, self._problems)
+                        holds = holds_of(context, stored, self._problems)
                     new = new._replace(holds=holds)
             if hold := overload.judge(change, rejections_s):
                 others = (each for each in new.holds if each.rule != hold.rule)
@@ -228,14 +236,14 @@ class _Past:
         stored_s = float(own[:, 1].max(initial=0))
         return stored_s, int(own[own[:, 1] == stored_s, 2].sum())
 
-    def situation(
+    def hold_context(
         self,
         change: Change,
         record: HoldRecord,
         earlier: Sequence[Change],
         outages: Sequence[Change],
-    ) -> Situation:
-        return Situation(
+    ) -> HoldContext:
+        return HoldContext(
             change=change,
             now_s=record.period_s[1],
             observer=self._observer,

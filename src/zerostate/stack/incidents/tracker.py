@@ -124,7 +124,7 @@ class IncidentTracker:
         held = {key: each for key, each in holds.items() if not each.is_listed}
         free = [each for each in changes if each.key not in held]
         outcome = await self.explanations.incidents(
-            free, self.holds.witnessed_s, self.results.records.values(), now_s
+            free, self.holds.other_telemetry_s, self.results.records.values(), now_s
         )
         incidents = await asyncio.to_thread(
             self._with_holds, [each for each, _ in outcome.incidents]

@@ -84,10 +84,10 @@ class Window:
 
     def of_service(self, service: Service) -> str:
         """Return the condition for the spans of a service in the environment."""
-        has_namesake = self.name_of(service) != service.name
+        is_ambiguous = self.name_of(service) != service.name
         terms = (
             service_condition(
-                service.name, service.namespace if has_namesake else None
+                service.name, service.namespace if is_ambiguous else None
             ),
             environment_condition(self.environment),
         )

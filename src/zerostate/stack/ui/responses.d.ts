@@ -320,7 +320,7 @@ export interface DurationHistory extends TimeRange, Figures {
   healthChecks?: Figures;
   /** metrics of its [WebSockets](requests.md#sessions) that have ended, which the other figures omit */
   sessions?: Figures;
-  /** metrics of the [attempts of jobs that were retried](requests.md#retried-jobs), which the other figures omit */
+  /** metrics of the [attempts of jobs that were retried](requests.md#retried-and-scheduled-jobs), which the other figures omit */
   retries?: Figures;
   condition?: string;
   failedCondition?: string;
@@ -654,10 +654,9 @@ export interface Incidents {
   enoughData: boolean;
   sparseServices: string[];
   analysedMinutes: number;
-  screenedMinutes: number;
   complete: boolean;
   notice: string;
-  state?: string;
+  state: string;
   lastRequestUnixNano?: string | null;
 }
 
@@ -1456,8 +1455,6 @@ export interface SentNotifications {
 export interface ServiceGraph extends Services {
   /** edges; durations are measured by the client */
   calls: Edge[];
-  /** the attributes that hold a database statement, in order of precedence */
-  statementKeys?: string[];
 }
 
 export interface ServiceRow extends Figures {
@@ -1471,7 +1468,7 @@ export interface ServiceRow extends Figures {
   healthChecks?: Figures;
   /** metrics of its [WebSockets](requests.md#sessions) that have ended, which the other figures omit */
   sessions?: Figures;
-  /** metrics of the [attempts of jobs that were retried](requests.md#retried-jobs), which the other figures omit */
+  /** metrics of the [attempts of jobs that were retried](requests.md#retried-and-scheduled-jobs), which the other figures omit */
   retries?: Figures;
   /** the part of its requests that [a proxy](requests.md#behind-a-proxy) in the same environment counts too; subtract it from a total of several services */
   forwarded?: RedMetrics;

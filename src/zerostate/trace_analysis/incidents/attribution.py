@@ -31,7 +31,7 @@ from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.statistics import evidence, median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.reasons.context import ReasonContext
 from zerostate.trace_analysis.incidents.search.cover import search
 from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause, ranges_of
 from zerostate.trace_analysis.incidents.shared.facts import fact
@@ -72,7 +72,7 @@ class Attribution(NamedTuple):
         before: The median time or the failure ratio of the operation in the baseline.
         after: The same in the selection.
         spans: The keys of the spans at which the selection is abnormal.
-        case: What the sources of reasons need, apart from the times of the two sets.
+        context: What the sources of reasons need, apart from the times of the two sets.
     """
 
     cause: Cause
@@ -87,7 +87,7 @@ class Attribution(NamedTuple):
     after: float
     example: Example
     spans: Array
-    case: Case | None = None
+    context: ReasonContext | None = None
 
 
 def attribute(
@@ -138,9 +138,10 @@ def cause_shown_by(reasons: Sequence[Reason], found: Attribution) -> Cause | Non
     A release is blamed only for invalid calls, because two distant time ranges often differ in
     version anyway.
     """
-    case = found.case
+    context = found.context
     if not (
-        case and fails_with(case.timeline, case.main, conventions.INVALID_CALL_ERRORS)
+        context
+        and fails_with(context.timeline, context.main, conventions.INVALID_CALL_ERRORS)
     ):
         reasons = [each for each in reasons if each.kind != "version"]
     named = next(iter(causes_named_by(reasons)), None)
@@ -152,13 +153,13 @@ def _harm(each: Attribution) -> float:
 
     A delay of `MIN_HARM_S` has the weight 1, and a failure counts as a delay of `LONG_WAIT_S`.
     """
-    if each.case is None:
+    if each.context is None:
         return each.score
     lost_s = (
         LONG_WAIT_S if each.effect is Effect.FAILING else min(each.added_s, LONG_WAIT_S)
     )
     # Nobody waits for background work, however much of it there is.
-    score = min(each.score, 1) if each.case.main.is_background else each.score
+    score = min(each.score, 1) if each.context.main.is_background else each.score
     return score * lost_s / MIN_HARM_S
 
 
@@ -287,7 +288,7 @@ def _of_symptom(  # noqa: PLR0917  # private
         figures[1],
         Example.of(symptom.rows),
         symptom.rows["span"],
-        Case(
+        ReasonContext(
             timeline=now,
             suspect=blamed,
             symptoms=[symptom],

@@ -28,7 +28,7 @@ def recorded_names(spans: Iterable[Mapping[str, object]]) -> dict[str, str]:
 
 
 def distinct_name(name: str, peer_id: str) -> str:
-    """Return the name of a peer that has a namesake."""
+    """Return the name of a peer whose own name is ambiguous."""
     return f"{name}@{peer_id[-_SHORT_ID_CHARS:]}"
 
 
@@ -47,5 +47,5 @@ def displayed_peer(stored: str, names: Mapping[str, str]) -> str:
     name = own_name or names.get(peer_id)
     if not name or not _PEER_ID.fullmatch(peer_id):
         return stored
-    has_namesake = any(each == name and key != peer_id for key, each in names.items())
-    return distinct_name(name, peer_id) if has_namesake else name
+    is_ambiguous = any(each == name and key != peer_id for key, each in names.items())
+    return distinct_name(name, peer_id) if is_ambiguous else name

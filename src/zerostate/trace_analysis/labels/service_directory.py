@@ -61,15 +61,15 @@ class ServiceDirectory:
         return ServiceDirectory(self._by_stored_name.values(), dict(newest))
 
     def display_name(self, stored: str, environment: str, at_s: float) -> str:
-        """Remove the namespace, unless the environment had a namesake at that time."""
+        """Remove the namespace, unless the name was ambiguous in the environment at that time."""
         service = self._by_stored_name.get((environment, stored))
         if service is None:
             return displayed_peer(stored, self.peers)
-        has_namesake = any(
+        is_ambiguous = any(
             each != service and each.environment == environment and each.is_near(at_s)
             for each in self._by_spelling[service.name]
         )
-        return stored if has_namesake else service.name
+        return stored if is_ambiguous else service.name
 
     def spellings(self, spelling: str, environment: str, at_s: float) -> set[str]:
         """Return the plain and the qualified name, or only `spelling` if that is ambiguous."""

@@ -30,7 +30,7 @@ from zerostate.node.tracing import NodeTracer, TaskSpanRecorder
 from zerostate.p2p.background import open_background
 from zerostate.p2p.dht.discovery import ADVERTISE_AFTER_S
 
-WASM = {"capabilities": ("wasm",)}
+WASM = {"capabilities": ("wasm", "seed-2")}
 EXPENSIVE = {**WASM, "price_base": 101, "price_per_gigafuel": 0}
 
 

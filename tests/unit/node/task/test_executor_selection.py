@@ -25,7 +25,7 @@ from zerostate.node.task.assignment import Assignments
 from zerostate.node.task.report import TaskReport
 from zerostate.node.tracing import NodeTracer, TaskSpanRecorder
 
-ANY_PRICE = {"capabilities": ("wasm",)}
+ANY_PRICE = {"capabilities": ("wasm", "seed-2")}
 WITNESS = {"capabilities": ("witness",)}
 
 

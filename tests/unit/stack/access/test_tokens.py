@@ -97,7 +97,7 @@ def test_malformed_file_on_reload_keeps_previous_tokens(tmp_path, caplog):
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ('{"version": 2, "tokens": []}', "unsupported version 2"),
+        ('{"version": 3, "tokens": []}', "unsupported version 3"),
         ('{"version": 1}', "not a valid token file"),
         (
             '{"version": 1, "tokens": [{"name": "a", "secret": "zs_mine"}]}',

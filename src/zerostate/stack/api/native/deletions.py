@@ -34,7 +34,7 @@ from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.deletion import Deleter
 from zerostate.stack.deletion.deleter import Progress
 from zerostate.stack.deletion.preview import matching_traces
-from zerostate.stack.deletion.remainders import forwarded_copies, other_mentions
+from zerostate.stack.deletion.remaining_copies import forwarded_copies, other_mentions
 from zerostate.stack.pipelines.components import Pipeline
 from zerostate.stack.running import RunningSpans, live_reader
 from zerostate.stack.store import LogQuery, Store, TraceQuery

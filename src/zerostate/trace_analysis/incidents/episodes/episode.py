@@ -56,7 +56,7 @@ from zerostate.trace_analysis.incidents.measure.tracks import (
     Effect,
     Track,
 )
-from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.reasons.context import ReasonContext
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism, ranges_of
 from zerostate.trace_analysis.incidents.shared.facts import Fact, Statement
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -215,7 +215,7 @@ def _with_jobs(circumstance: Fact, affected: Affected) -> Fact:
 
 def explain_symptoms(
     timeline: Timeline, found: Sequence[Symptom], meters: Meters, known_s: float
-) -> list[tuple[Episode, Case | None]]:
+) -> list[tuple[Episode, ReasonContext | None]]:
     """Group affected requests into faults and diagnose each, with the data for finding its reasons.
 
     The spans in `timeline` are complete up to `known_s`.
@@ -260,9 +260,9 @@ def explain_symptoms(
 
 def _case(
     timeline: Timeline, group: FaultGroup, meters: Meters, affected: Affected
-) -> Case:
+) -> ReasonContext:
     suspect, own = group.main, group.symptoms
-    return Case(
+    return ReasonContext(
         timeline=timeline,
         suspect=suspect,
         symptoms=own,

@@ -22,7 +22,7 @@ from zerostate.trace_analysis.incidents.measure.tracks import (
     Observer,
     Track,
 )
-from zerostate.trace_analysis.incidents.reasons.case import Case
+from zerostate.trace_analysis.incidents.reasons.context import ReasonContext
 from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause, ranges_of
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -144,16 +144,16 @@ def unfinished(timeline: Timeline, change: Change) -> list[Symptom]:
 
 def hanging_episode(
     timeline: Timeline, change: Change, found: Sequence[Symptom], meters: Meters
-) -> tuple[Episode, Case | None]:
+) -> tuple[Episode, ReasonContext | None]:
     """Describe a fault in which requests hang, given their child spans from `unfinished`."""
     if not found:
         return episode_without_spans(change), None
     suspect = SuspectedCause(found[0], found[0].series.service)
-    case = Case(
+    context = ReasonContext(
         timeline=timeline,
         suspect=suspect,
         symptoms=found,
         ranges=ranges_of(found),
         meters=meters,
     )
-    return episode_without_spans(change, Example.of(found[0].rows[:1])), case
+    return episode_without_spans(change, Example.of(found[0].rows[:1])), context

@@ -122,7 +122,7 @@ class Activity:
         """Predict the end of a pause that also occurred at this time a week ago, or on half the days."""
         lasting = [each for each in self.runs[:-1] if each.length_s >= _SLACK_S]
         pauses = _pauses_between([*lasting, self.runs[-1]])
-        remainders: dict[int, Interval] = {}
+        rest_of_days: dict[int, Interval] = {}
         busy_days = 0
         for days in range(1, _WEEK_DAYS + 1):
             at_s = self.period.end_s - days * DAY_S
@@ -130,10 +130,10 @@ class Activity:
             if not covering:
                 busy_days += at_s >= self.period.start_s
             elif at_s < (end_s := _without_weekend(covering[-1]).end_s):
-                remainders[days] = Interval(at_s, min(end_s, at_s + DAY_S))
-        precedents = list(remainders.values())
+                rest_of_days[days] = Interval(at_s, min(end_s, at_s + DAY_S))
+        precedents = list(rest_of_days.values())
         longest_s = max((each.length_s for each in precedents), default=0)
-        is_usual = _WEEK_DAYS in remainders or len(precedents) >= busy_days
+        is_usual = _WEEK_DAYS in rest_of_days or len(precedents) >= busy_days
         if not is_usual or (longest_s < LONG_S and len(precedents) <= 1):
             return None
         until_s = self.period.end_s + longest_s

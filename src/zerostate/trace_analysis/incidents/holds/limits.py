@@ -7,7 +7,7 @@ from typing import NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
-from zerostate.trace_analysis.incidents.holds.situation import Situation
+from zerostate.trace_analysis.incidents.holds.context import HoldContext
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -44,33 +44,33 @@ class BoundedHold(NamedTuple):
     stop: Stop = Stop.AMBIGUOUS
 
 
-def limited(situation: Situation, bounded: BoundedHold) -> Hold | None:
+def limited(context: HoldContext, bounded: BoundedHold) -> Hold | None:
     """Return the proposed hold, or None if the anomaly is longer or larger than `bounded` allows."""
-    if situation.change.track.effect is Effect.SILENT:
-        is_explained = _stop(situation) <= bounded.stop
+    if context.change.track.effect is Effect.SILENT:
+        is_explained = _stop(context) <= bounded.stop
     else:
         is_explained = (
-            situation.abnormal["weight"].sum() <= bounded.weight
-            and _worst_s(situation) <= bounded.time_s
+            context.abnormal["weight"].sum() <= bounded.weight
+            and _worst_s(context) <= bounded.time_s
         )
     return bounded.hold if is_explained else None
 
 
-def _stop(situation: Situation) -> Stop:
-    if situation.has_lost_probes:
+def _stop(context: HoldContext) -> Stop:
+    if context.has_lost_probes:
         return Stop.WITH_PROBES
-    if situation.is_in_production and not situation.serves_probes:
+    if context.is_in_production and not context.serves_probes:
         return Stop.IN_PRODUCTION
     return Stop.AMBIGUOUS
 
 
-def _worst_s(situation: Situation) -> float:
+def _worst_s(context: HoldContext) -> float:
     """Return the highest median duration of the slow requests, overall or in any block of five steps.
 
     The blocks prevent a long, mild slowdown from hiding a short, severe one.
     """
-    cells = situation.abnormal
-    blocks = cells["start_s"] // (MIN_BASELINE_STEPS * situation.step_s)
+    cells = context.abnormal
+    blocks = cells["start_s"] // (MIN_BASELINE_STEPS * context.step_s)
     parts = np.split(cells, np.flatnonzero(np.diff(blocks)) + 1)
     parts = [each for each in parts if each["count"].sum() >= MIN_AFFECTED]
     return max(quantile(each["time_s"], each["weight"]) for each in (cells, *parts))

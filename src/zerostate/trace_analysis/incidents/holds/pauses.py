@@ -5,13 +5,13 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.holds.activity import LONG_S, Forecast, Interval
-from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
-from zerostate.trace_analysis.incidents.holds.situation import (
+from zerostate.trace_analysis.incidents.holds.context import (
     LULL_S,
     PAST_S,
     PAST_STEP_S,
-    Situation,
+    HoldContext,
 )
+from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import define
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -40,11 +40,11 @@ _MAX_SCRIPT_S: Final = 900
 
 
 @rule
-def judge(situation: Situation) -> Iterator[BoundedHold]:
+def judge(context: HoldContext) -> Iterator[BoundedHold]:
     """Yield a hold for each harmless explanation of missing requests, such as a usual night off."""
-    change, activity = situation.change, situation.activity
+    change, activity = context.change, context.activity
     for forecast in activity.forecasts():
-        if hold := _as_forecast(situation, forecast):
+        if hold := _as_forecast(context, forecast):
             # One or two earlier outages of a steady server do not excuse the next.
             is_steady = all(
                 each.length_s >= _MAX_SCRIPT_S for each in activity.runs[:-1]
@@ -52,31 +52,31 @@ def judge(situation: Situation) -> Iterator[BoundedHold]:
             is_doubted = (
                 is_steady
                 and hold.is_listed
-                and not (forecast.is_daily or situation.is_worker or situation.is_alive)
+                and not (forecast.is_daily or context.is_worker or context.is_alive)
             )
             yield BoundedHold(
                 hold, stop=Stop.AMBIGUOUS if is_doubted else Stop.IN_PRODUCTION
             )
     if change.track.series.operation or change.share < 1:
         return
-    outages = [Interval(e.start_s, e.progress.end_s) for e in situation.outages]
+    outages = [Interval(e.start_s, e.progress.end_s) for e in context.outages]
     if gap_s := activity.chance_gap_s(change.wait_s, outages):
         hold = Hold(_RULE, _USUAL(), change.start_s + gap_s)
         yield BoundedHold(hold, stop=Stop.IN_PRODUCTION)
-    if situation.is_alive and not situation.is_worker:
-        yield from _without_users(situation)
-    if _may_have_finished(situation):
+    if context.is_alive and not context.is_worker:
+        yield from _without_users(context)
+    if _may_have_finished(context):
         yield BoundedHold(Hold(_RULE, _FINISHED(), change.alarm_s, is_final=True))
 
 
-def _without_users(situation: Situation) -> Iterator[BoundedHold]:
+def _without_users(context: HoldContext) -> Iterator[BoundedHold]:
     """Yield holds for a server that has no requests but is still running, so may just lack users."""
-    start_s, activity = situation.change.start_s, situation.activity
-    if situation.serves_probes:
+    start_s, activity = context.change.start_s, context.activity
+    if context.serves_probes:
         yield BoundedHold(Hold(_RULE, _RUNNING(), start_s + LULL_S))
     if activity.is_intermittent:
         working_days = 2  # An entire day may pass without a session.
-    elif situation.serves_probes and activity.period.length_s < LONG_S:
+    elif context.serves_probes and activity.period.length_s < LONG_S:
         working_days = 1  # This may have been its first session.
     else:
         return
@@ -87,17 +87,17 @@ def _without_users(situation: Situation) -> Iterator[BoundedHold]:
     yield BoundedHold(hold, stop=Stop.IN_PRODUCTION)
 
 
-def _as_forecast(situation: Situation, forecast: Forecast) -> Hold | None:
+def _as_forecast(context: HoldContext, forecast: Forecast) -> Hold | None:
     """Return a hold that lasts until a pause is predicted to end.
 
     If the earlier pauses may have been outages, return None or a hold that only defers the
     notification.
     """
-    change, precedents = situation.change, forecast.precedents
+    change, precedents = context.change, forecast.precedents
     until_s = forecast.until_s
-    is_doubted = any(e.start_s > change.start_s - PAST_S for e in situation.outages)
+    is_doubted = any(e.start_s > change.start_s - PAST_S for e in context.outages)
     if forecast.is_daily:
-        is_doubted &= not situation.is_alive
+        is_doubted &= not context.is_alive
         is_habit = len(precedents) > 1
         # An outage does not become usual by recurring every day.
         if is_doubted and all(each.length_s < LONG_S for each in precedents):
@@ -108,21 +108,21 @@ def _as_forecast(situation: Situation, forecast: Forecast) -> Hold | None:
             return None
         if change.share < 1:
             # A quieter session lasts no longer than the others.
-            longest_s = max(each.length_s for each in situation.activity.runs)
+            longest_s = max(each.length_s for each in context.activity.runs)
             until_s = min(until_s, change.start_s + longest_s)
     reason = _USUAL(is_daily=forecast.is_daily)
     return Hold(_RULE, reason, until_s, is_listed=is_doubted and not is_habit)
 
 
-def _may_have_finished(situation: Situation) -> bool:
+def _may_have_finished(context: HoldContext) -> bool:
     """Return whether a script or a batch has run beside services that started earlier."""
-    activity = situation.activity
+    activity = context.activity
     is_brief = activity.active_s < _MAX_SCRIPT_S
-    is_batch = situation.is_worker and activity.has_short_runs
-    if situation.outages or situation.surroundings.calls or not (is_brief or is_batch):
+    is_batch = context.is_worker and activity.has_short_runs
+    if context.outages or context.surroundings.calls or not (is_brief or is_batch):
         return False
-    if situation.is_worker and activity.active_s < MIN_SERVICE_PRESENCE_S:
+    if context.is_worker and activity.active_s < MIN_SERVICE_PRESENCE_S:
         return True  # The data may start with a batch.
     earlier_s = activity.period.start_s - MIN_SERVICE_PRESENCE_S
-    others = situation.traffic(PAST_STEP_S, earlier_s - PAST_STEP_S, earlier_s)
+    others = context.traffic(PAST_STEP_S, earlier_s - PAST_STEP_S, earlier_s)
     return bool((others.cells["start_s"] < earlier_s).any())

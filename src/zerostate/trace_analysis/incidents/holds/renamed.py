@@ -6,8 +6,8 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import Traffic, totals
+from zerostate.trace_analysis.incidents.holds.context import HoldContext
 from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
-from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.tracks import Track
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import define
@@ -28,14 +28,14 @@ _TRIAL_WAITS: Final = 4
 
 
 @rule
-def judge(situation: Situation) -> BoundedHold | None:
+def judge(context: HoldContext) -> BoundedHold | None:
     """Hold missing requests if a new service or operation took over at least half of them."""
-    change, around = situation.change, situation.surroundings
+    change, around = context.change, context.surroundings
     start_s, step_s = change.start_s, change.step_s
     until_s = start_s + max(_TRIAL_WAITS * change.wait_s, BASELINE_S)
-    end_s = max(min(until_s, situation.now_s - EXPORT_DELAY_S), change.alarm_s)
+    end_s = max(min(until_s, context.now_s - EXPORT_DELAY_S), change.alarm_s)
     end_s = end_s // step_s * step_s
-    traffic = situation.traffic(step_s, around.first_s, end_s)
+    traffic = context.traffic(step_s, around.first_s, end_s)
     missing = change.share * (end_s - start_s) / change.usual_gap_s
     earliest_s = max(start_s - BASELINE_S, around.first_s + change.wait_s)
     for other in traffic.members:
@@ -45,7 +45,7 @@ def judge(situation: Situation) -> BoundedHold | None:
             edges_s = np.array([around.first_s, earliest_s, latest_s, end_s])
             before, early, late = totals(traffic.requests(other), edges_s)
             is_carried = not before and late and 2 * (early + late) >= missing
-            if is_carried and _is_new(situation, traffic, other, earliest_s):
+            if is_carried and _is_new(context, traffic, other, earliest_s):
                 reason = _REASON(is_operation=bool(other.series.operation))
                 hold = Hold("renamed", reason, until_s, is_final=True)
                 # Its health checks have the new name too.
@@ -54,11 +54,11 @@ def judge(situation: Situation) -> BoundedHold | None:
 
 
 def _is_new(
-    situation: Situation, traffic: Traffic, track: Track, since_s: float
+    context: HoldContext, traffic: Traffic, track: Track, since_s: float
 ) -> bool:
     """Return whether a service or an operation had no requests in the day before `since_s`."""
     series = {traffic.series[code] for code in traffic.members[track]}
-    return not len(situation.requests(since_s - DAY_S, since_s, series))
+    return not len(context.requests(since_s - DAY_S, since_s, series))
 
 
 def _may_succeed(traffic: Traffic, other: Track, track: Track) -> bool:

@@ -16,14 +16,14 @@ from zerostate.trace_analysis.incidents.holds import (
     unused,
     waits,
 )
+from zerostate.trace_analysis.incidents.holds.context import HoldContext
 from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, limited
-from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
 from zerostate.trace_analysis.incidents.shared.facts import define
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.trace_analysis.incidents.shared.thresholds import ADOPTION_S
 
-_Judge: TypeAlias = Callable[[Situation], BoundedHold | Iterator[BoundedHold] | None]
+_Judge: TypeAlias = Callable[[HoldContext], BoundedHold | Iterator[BoundedHold] | None]
 
 RULES: Final[Sequence[tuple[_Judge, Collection[Effect]]]] = (
     (renamed.judge, [Effect.SILENT]),
@@ -43,7 +43,7 @@ _EARLIER: Final = define(
 
 
 def holds_of(
-    situation: Situation, stored: Sequence[Hold], problems: Problems
+    context: HoldContext, stored: Sequence[Hold], problems: Problems
 ) -> list[Hold]:
     """Evaluate the rules that may find a change harmless, and return their holds.
 
@@ -51,9 +51,9 @@ def holds_of(
     of removed rules, so that an upgrade causes no notification, and those for an overload of the
     stack, which cannot be recomputed from telemetry.
     """
-    change = situation.change
+    change = context.change
     if change.witness:
-        return _as_judged(situation)
+        return _as_judged(context)
     found = [
         each
         for each in stored
@@ -63,24 +63,24 @@ def holds_of(
         if change.track.effect in effects and not any(e.is_final for e in found):
             # A rule that fails holds nothing.
             with problems.isolate("a rule against false alarms"):
-                found += _consult(judge, situation)
+                found += _consult(judge, context)
     return found
 
 
-def _consult(judge: _Judge, situation: Situation) -> list[Hold]:
-    result = judge(situation)
+def _consult(judge: _Judge, context: HoldContext) -> list[Hold]:
+    result = judge(context)
     proposed = result if isinstance(result, Iterator) else [result]
-    holds = (limited(situation, each) for each in proposed if each)
+    holds = (limited(context, each) for each in proposed if each)
     return [each for each in holds if each]
 
 
-def _as_judged(situation: Situation) -> list[Hold]:
+def _as_judged(context: HoldContext) -> list[Hold]:
     """Convert the verdict that an earlier release stored to a hold, so an upgrade reports nothing new."""
     rules = {"calls_succeed": spans_missing.RULE, "batch": "batch"}
-    if not situation.signs.of_environment:
+    if not context.signs.of_environment:
         rules["needed"] = "idle"
-    rule = rules.get(situation.change.witness)
-    until_s = situation.change.alarm_s
+    rule = rules.get(context.change.witness)
+    until_s = context.change.alarm_s
     return [Hold(rule, _EARLIER(), until_s, is_final=True)] if rule else []
 
 

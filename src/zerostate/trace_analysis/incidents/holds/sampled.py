@@ -3,8 +3,8 @@
 from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.holds.context import HoldContext
 from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
-from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import define
 from zerostate.trace_analysis.incidents.shared.thresholds import MIN_BASELINE
@@ -20,9 +20,9 @@ _MAX_RATIO: Final = 3
 
 
 @rule
-def judge(situation: Situation) -> BoundedHold | None:
+def judge(context: HoldContext) -> BoundedHold | None:
     """Hold a drop in traffic if the service's health checks became just as rare."""
-    change, around = situation.change, situation.surroundings
+    change, around = context.change, context.surroundings
     usual, *later = around.rates(around.probes)
     remaining = 1 - change.share
     if not remaining or usual * change.wait_s < MIN_BASELINE:

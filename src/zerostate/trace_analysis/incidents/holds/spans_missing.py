@@ -4,8 +4,8 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
 from zerostate.trace_analysis.incidents.detector.traffic import is_probe
+from zerostate.trace_analysis.incidents.holds.context import HoldContext
 from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
-from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.holds.surroundings import Surroundings
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.shared.decisions import rule
@@ -21,9 +21,9 @@ _REASON: Final = define(
 
 
 @rule
-def judge(situation: Situation) -> BoundedHold | None:
+def judge(context: HoldContext) -> BoundedHold | None:
     """Hold a service's silence if its callers or callees show that it still works."""
-    change, around = situation.change, situation.surroundings
+    change, around = context.change, context.surroundings
     if change.track.series.operation:
         return None
     # A message is accepted even if nobody consumes it.

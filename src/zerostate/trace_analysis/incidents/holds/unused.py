@@ -3,8 +3,8 @@
 from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.holds.context import HoldContext
 from zerostate.trace_analysis.incidents.holds.limits import BoundedHold, Stop
-from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import define
@@ -23,9 +23,9 @@ _CONSUMER: Final = define(
 
 
 @rule
-def judge(situation: Situation) -> BoundedHold | None:
+def judge(context: HoldContext) -> BoundedHold | None:
     """Hold the silence of a service or an operation if its callers no longer try to reach it."""
-    change, around = situation.change, situation.surroundings
+    change, around = context.change, context.surroundings
     if not around.calls:
         return None
     operation = change.track.series.operation
@@ -34,11 +34,11 @@ def judge(situation: Situation) -> BoundedHold | None:
     if operation or all(is_message):
         reason = _CONSUMER() if any(is_message) else _REASON()
         hold = Hold("unused", reason, change.alarm_s, is_final=True)
-        return _bounded(hold, is_released=_has_released_caller(situation))
+        return _bounded(hold, is_released=_has_released_caller(context))
     if around.rates(around.attempts)[1:].any() or not around.continues(around.demand):
         return None
-    is_alive = situation.is_alive
-    is_released = not is_alive and _has_released_caller(situation)
+    is_alive = context.is_alive
+    is_released = not is_alive and _has_released_caller(context)
     reason = _REASON(is_alive=is_alive, is_released=is_released)
     reason = _CONSUMER() if any(is_message) else reason
     # Its metrics and logs need some time to show whether it is running.
@@ -54,12 +54,12 @@ def _bounded(hold: Hold, *, is_released: bool) -> BoundedHold:
     )
 
 
-def _has_released_caller(situation: Situation) -> bool:
-    change = situation.change
+def _has_released_caller(context: HoldContext) -> bool:
+    change = context.change
     first_s, end_s = change.start_s - BASELINE_S, change.alarm_s
-    for environment, caller in {each[:2] for each in situation.surroundings.calls}:
+    for environment, caller in {each[:2] for each in context.surroundings.calls}:
         name = caller.rpartition("/")[2]
-        versions = situation.versions(environment, name, first_s - BASELINE_S, end_s)
+        versions = context.versions(environment, name, first_s - BASELINE_S, end_s)
         starts_s = [start_s for start_s, _ in versions.values()]
         if len(starts_s) > 1 and max(starts_s) >= first_s:
             return True

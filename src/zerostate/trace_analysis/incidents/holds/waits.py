@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.holds.context import HoldContext
 from zerostate.trace_analysis.incidents.holds.limits import BoundedHold
-from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.summaries import Flag, has_flag
@@ -35,9 +35,9 @@ _MAX_STREAM_S: Final = 1_800
 
 
 @rule
-def judge(situation: Situation) -> Iterator[BoundedHold]:
+def judge(context: HoldContext) -> Iterator[BoundedHold]:
     """Yield holds for slow requests that resemble the operation's usual long polls or streams."""
-    change, usual = situation.change, situation.baseline
+    change, usual = context.change, context.baseline
     times_s, weights = usual["time_s"], usual["weight"]
     longest_s = float(times_s.max(initial=0))
     is_queue = change.track.series.signal is Signal.QUEUE
@@ -56,7 +56,7 @@ def judge(situation: Situation) -> Iterator[BoundedHold]:
         reason = _POLL(time_s=longest_s, limit_s=limit_s)
         hold = Hold("long_poll", reason, until_s, is_final=True)
         long_share = weights[times_s >= thresholds.LONG_WAIT_S].sum() / weights.sum()
-        cells = situation.observations(change.start_s, situation.now_s)
+        cells = context.observations(change.start_s, context.now_s)
         weight = _MAX_SHARE_RATIO * long_share * cells["weight"].sum()
         yield BoundedHold(hold, time_s=limit_s, weight=weight)
     # A client decides how long a stream lasts, but not how long a job does.

@@ -67,7 +67,7 @@ class Incident:
     """The occurrences (`episodes`) of one fault by start, and the changes that revealed them.
 
     Attributes:
-        witnessed_s: For its open silences, the time of the latest other telemetry.
+        other_telemetry_s: For its open silences, the time of the latest other telemetry.
         is_bypassed: Whether its requests succeed again, without the calls that failed.
         latest: For its long changes, by key, the episode of their last minutes.
         hold: Why its notification is withheld.
@@ -77,7 +77,7 @@ class Incident:
 
     episodes: Sequence[Episode]
     changes: Sequence[Change]
-    witnessed_s: float = 0
+    other_telemetry_s: float = 0
     is_bypassed: bool = False
     latest: Mapping[str, Episode] = field(default_factory=dict)
     hold: Hold | None = None
@@ -260,7 +260,7 @@ class Incident:
         for change in filter(None, map(self._by_key.get, episode.changes)):
             if change.track.effect is Effect.SILENT:
                 ends_s.append(
-                    self.witnessed_s if change.is_open else change.progress.end_s
+                    self.other_telemetry_s if change.is_open else change.progress.end_s
                 )
             elif change.progress.last_s >= episode.known_s:
                 ends_s.append(
@@ -304,7 +304,7 @@ class Incident:
             if change.track.series.signal in _CALLS:
                 seen_s = max(seen_s, change.progress.end_s)
             if change.track.effect is Effect.SILENT:
-                seen_s, idle_s = self.witnessed_s, 0
+                seen_s, idle_s = self.other_telemetry_s, 0
             idle_s = max(thresholds.MAX_IDLE_S, idle_s, 2 * change.step_s)
             until_s = max(until_s, seen_s + idle_s)
         return until_s

@@ -79,7 +79,7 @@ def up_to_date(
     episodes: Sequence[Episode],
     latest: Sequence[Episode],
     changes: Mapping[str, Change],
-    witnessed_s: Mapping[str, float],
+    other_telemetry_s: Mapping[str, float],
 ) -> Iterator[Episode]:
     """Yield the diagnoses of related anomalies, corrected by those of their last minutes.
 
@@ -89,7 +89,9 @@ def up_to_date(
     unowned = set(changes).intersection(k for each in latest for k in each.changes)
     for episode in episodes:
         own = [changes[key] for key in episode.changes if key in changes]
-        later = [each for each in own if _outlasts(each, episode, own, witnessed_s)]
+        later = [
+            each for each in own if _outlasts(each, episode, own, other_telemetry_s)
+        ]
         silences = [each for each in later if each.track.effect is Effect.SILENT]
         # Without the spans of its latest window, a change stays where it is.
         split = {each.key for each in silences} | {
@@ -121,7 +123,7 @@ def _outlasts(
     change: Change,
     episode: Episode,
     own: Sequence[Change],
-    witnessed_s: Mapping[str, float],
+    other_telemetry_s: Mapping[str, float],
 ) -> bool:
     """Return whether an anomaly went on long after the fault to which it was attributed had ended."""
     series, effect, *_ = change.track
@@ -136,7 +138,7 @@ def _outlasts(
     # A backlog takes a while to drain.
     if change in causes or not causes or series.signal is Signal.QUEUE:
         return False
-    end_s = witnessed_s.get(change.key, 0) if change.is_open else 0
+    end_s = other_telemetry_s.get(change.key, 0) if change.is_open else 0
     end_s = max(end_s, change.progress.end_s)
     slack_s = AFTERMATH_S + is_silent * MIN_GAP_RATIO * change.usual_gap_s
     # The other changes of a service that has died stay open, for lack of requests.

@@ -38,7 +38,7 @@ only indicates where an error arose, which is the same for all faults of that de
 def assemble(
     episodes: Iterable[Episode],
     changes: Mapping[str, Change],
-    witnessed_s: Mapping[str, float],
+    other_telemetry_s: Mapping[str, float],
     latest: Iterable[Episode],
     records: Iterable[IncidentRecord],
 ) -> list[Incident]:
@@ -57,7 +57,7 @@ def assemble(
 
     def incident_of(own: Sequence[Episode]) -> Incident:
         keys = [key for each in own for key in each.changes if key in changes]
-        seen_s = max((witnessed_s.get(key, 0) for key in keys), default=0)
+        seen_s = max((other_telemetry_s.get(key, 0) for key in keys), default=0)
         return Incident(
             own,
             [changes[key] for key in dict.fromkeys(keys)],

@@ -199,7 +199,7 @@ class Round:
         places: dict[str, int] = {}
         for at, derived in enumerate(keys):
             key = ids.get(derived)
-            if not key or _is_namesake(self._old[key], incidents[at], incidents):
+            if not key or _has_id_collision(self._old[key], incidents[at], incidents):
                 continue
             if key not in places or key == derived:
                 places[key] = at
@@ -471,7 +471,7 @@ def _starts_later(incident: Incident, record: IncidentRecord) -> bool:
     return incident.start_s > record.start_s + AFTERMATH_S
 
 
-def _is_namesake(
+def _has_id_collision(
     record: IncidentRecord, incident: Incident, incidents: Sequence[Incident]
 ) -> bool:
     """Return whether an incident's id merely collides with a record that belongs to another one."""

@@ -21,8 +21,8 @@ from zerostate.trace_analysis.incidents.measure.contrast import (
     typical_values,
 )
 from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
-from zerostate.trace_analysis.incidents.reasons.case import (
-    Case,
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
     Reasons,
     SpanDetail,
     any_of,
@@ -163,11 +163,11 @@ class Candidate(NamedTuple):
 
 
 @rule
-def shared_value(case: Case) -> Reasons:
+def shared_value(context: ReasonContext) -> Reasons:
     """Yield the value that best separates the affected requests from the others."""
-    sample, tested = case.sample, list(candidates(case, case.sample))
-    is_read = case.is_read(sample)
-    requests = sample.requests._replace(operations=_operations(case))
+    sample, tested = context.sample, list(candidates(context, context.sample))
+    is_read = context.is_read(sample)
+    requests = sample.requests._replace(operations=_operations(context))
     requests = ComparedRequests(*(each[is_read] for each in requests))
     # The more values are tried, the likelier it is that one fits by chance.
     min_evidence = MIN_CONFINEMENT_EVIDENCE + math.log(len(tested) or 1)
@@ -182,7 +182,7 @@ def shared_value(case: Case) -> Reasons:
                 min_evidence + each.chance,
             )
         )
-        and not _is_incidental(case, each, proof)
+        and not _is_incidental(context, each, proof)
     ]
     found = [each for each in found if not each[1].is_against_past] or found
     if not found:
@@ -197,20 +197,20 @@ def shared_value(case: Case) -> Reasons:
         (each for each in found if each[1].evidence >= enough),
         key=lambda each: (
             len(each[0].values),
-            _rank(case, each[0]),
+            _rank(context, each[0]),
             -each[1].evidence,
             not each[0].has_identifying_key,
             each[0].key,
         ),
     )
-    service, evidence = best.key.service, case.counts(proof)
-    query = _log_query(case, best) or case.query(*best.conditions())
+    service, evidence = best.key.service, context.counts(proof)
+    query = _log_query(context, best) or context.query(*best.conditions())
     if _is_version(best.key):
         claim = fact("shared_version", versions=best.texts, service=service)
-        cause = service if proof.is_new and service != case.suspect.server else ""
+        cause = service if proof.is_new and service != context.suspect.server else ""
         yield Reason("version", claim, evidence, query, cause=cause)
     else:
-        where = "" if service == case.suspect.server else service
+        where = "" if service == context.suspect.server else service
         kind = "flag" if best.key.scope == "flag" else "attribute"
         yield Reason(
             kind,
@@ -221,10 +221,10 @@ def shared_value(case: Case) -> Reasons:
     return None
 
 
-def _operations(case: Case) -> Array:
+def _operations(context: ReasonContext) -> Array:
     """Return a code for the series and method of each request. Some names omit the method."""
-    rows, keys = case.sample.rows, []
-    for row, spans in zip(rows, case.spans_of(rows), strict=True):
+    rows, keys = context.sample.rows, []
+    for row, spans in zip(rows, context.spans_of(rows), strict=True):
         own = next((e.attributes for e in spans if e.key == row["request"]), {})
         keys.append(
             (row["series"], conventions.first_text(own, *conventions.HTTP_METHOD))
@@ -236,28 +236,30 @@ def _is_version(key: AttributeKey) -> bool:
     return key.scope == "resource" and key.name in ORIGIN_KEYS["version"]
 
 
-def is_result(case: Case, key: AttributeKey) -> bool:
+def is_result(context: ReasonContext, key: AttributeKey) -> bool:
     """Return whether an attribute describes a request's outcome, and so cannot explain its failure."""
-    return case.is_failure and key.scope == "span" and _is_result_name(key.name)
+    return context.is_failure and key.scope == "span" and _is_result_name(key.name)
 
 
-def _is_incidental(case: Case, candidate: Candidate, proof: Confinement) -> bool:
+def _is_incidental(
+    context: ReasonContext, candidate: Candidate, proof: Confinement
+) -> bool:
     """Return whether an attribute value only accompanies a fault, or repeats its known cause."""
     key = candidate.key
     if key.scope != "resource":
         # A failed request has a shorter response, and a new process may have new values.
         is_added = proof.is_against_past and (
-            bool(case.suspect.value) or candidate.is_of_process
+            bool(context.suspect.value) or candidate.is_of_process
         )
-        is_its_address = key.name in _CALLEE_KEYS and bool(case.suspect.value)
-        return is_result(case, key) or is_added or is_its_address
+        is_its_address = key.name in _CALLEE_KEYS and bool(context.suspect.value)
+        return is_result(context, key) or is_added or is_its_address
     # The blame has tested versions and places on all requests instead of a sample.
-    value, server = case.suspect.value, case.suspect.server
+    value, server = context.suspect.value, context.suspect.server
     is_stated = bool(value) and (
-        server in (key.service, value) or candidate.texts == case.suspect.values
+        server in (key.service, value) or candidate.texts == context.suspect.values
     )
     is_tested = _is_version(key) and any(
-        each.change and each.series.service == key.service for each in case.alike
+        each.change and each.series.service == key.service for each in context.alike
     )
     return (
         is_stated
@@ -266,7 +268,7 @@ def _is_incidental(case: Case, candidate: Candidate, proof: Confinement) -> bool
     )
 
 
-def _rank(case: Case, candidate: Candidate) -> tuple[int, bool]:
+def _rank(context: ReasonContext, candidate: Candidate) -> tuple[int, bool]:
     key = candidate.key
     order = len(_RESOURCE_ORDER) + 1
     if key.scope == "flag":
@@ -275,22 +277,22 @@ def _rank(case: Case, candidate: Candidate) -> tuple[int, bool]:
         order = _RESOURCE_ORDER.index(key.name)
     elif key.scope == "span":
         order = len(_RESOURCE_ORDER)
-    return order, key.service != case.suspect.server
+    return order, key.service != context.suspect.server
 
 
-def candidates(case: Case, sample: RequestSample) -> Iterator[Candidate]:
+def candidates(context: ReasonContext, sample: RequestSample) -> Iterator[Candidate]:
     """Yield attribute conditions that may distinguish the affected requests from the others.
 
     Each tests for an attribute's most typical values (``tenant = a``) or a large number (``items ≥
     50``).
     """
     is_affected = sample.requests.is_affected
-    candidate = partial(Candidate, identities=_identities(case, sample))
+    candidate = partial(Candidate, identities=_identities(context, sample))
 
     def mask(entries: Collection[SampledValue]) -> Array:
         return np.bincount([e.row for e in entries], minlength=len(is_affected)) > 0
 
-    for key, recorded in sorted(_columns(case, sample).items()):
+    for key, recorded in sorted(_columns(context, sample).items()):
         entries, origin = set(recorded), recorded[0].origin
         if len(entries) < MIN_AFFECTED or len({each.value for each in entries}) == 1:
             continue
@@ -324,11 +326,11 @@ def candidates(case: Case, sample: RequestSample) -> Iterator[Candidate]:
             yield candidate(key, "≥", large[:1], origin, large[1], has_key, has_key)
 
 
-def _identities(case: Case, sample: RequestSample) -> set[str]:
+def _identities(context: ReasonContext, sample: RequestSample) -> set[str]:
     """Return the ids of users and tenants in the traces of the affected requests."""
     values = (
         plain_value(attributes[key])
-        for spans in case.spans_of(sample.affected)
+        for spans in context.spans_of(sample.affected)
         for span in spans
         for attributes in (span.attributes, span.resource)
         for key in IDENTIFYING_KEYS.intersection(attributes)
@@ -383,20 +385,20 @@ def _large(
 
 
 def _columns(
-    case: Case, sample: RequestSample
+    context: ReasonContext, sample: RequestSample
 ) -> dict[AttributeKey, list[SampledValue]]:
     columns = defaultdict(list)
-    faulty = set(case.sample.affected["span"].tolist())
+    faulty = set(context.sample.affected["span"].tolist())
     systems = {
         _system_of(span)
-        for spans in case.spans_of(case.sample.affected)
+        for spans in context.spans_of(context.sample.affected)
         for span in spans
         if span.key in faulty
     }
-    for at, spans in enumerate(case.spans_of(sample.rows)):
+    for at, spans in enumerate(context.spans_of(sample.rows)):
         seen: set[Origin] = set()
         for span in spans:
-            service = case.timeline.display_names.get(
+            service = context.timeline.display_names.get(
                 span.origin.service, span.origin.service
             )
             step = re.sub(ID_IN_NAME, "", span.name[:MAX_TEXT_CHARS])
@@ -434,9 +436,9 @@ def _flag(attributes: Mapping[str, object]) -> tuple[str, str, object] | None:
     return (flag, key, result) if flag and result is not None else None
 
 
-def _log_query(case: Case, candidate: Candidate) -> EvidenceQuery | None:
+def _log_query(context: ReasonContext, candidate: Candidate) -> EvidenceQuery | None:
     """Return the search for the evaluations of a flag, if they are log records."""
-    spans = (span for each in case.spans.values() for span in each)
+    spans = (span for each in context.spans.values() for span in each)
     for flag in filter(None, (_flag(e) for span in spans for e in span.logged_flags)):
         name, key, result = flag
         if candidate.key[1:] == ("flag", name) and result in candidate.values:

@@ -6,7 +6,11 @@ from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, R
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import Confinement
 from zerostate.trace_analysis.incidents.measure.timeline import field_of
-from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons, literal
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
+    Reasons,
+    literal,
+)
 from zerostate.trace_analysis.incidents.search.suspect import PLACES, Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
@@ -15,26 +19,26 @@ from zerostate.trace_analysis.reading.tables import conventions
 
 
 @rule
-def blamed_value(case: Case) -> Reasons:
+def blamed_value(context: ReasonContext) -> Reasons:
     """Yield the evidence on which the search blamed a version, instance, host, zone, cache or DNS."""
-    _, server, mechanism, values, proof, _ = case.suspect
+    _, server, mechanism, values, proof, _ = context.suspect
     if mechanism is Mechanism.CACHE_MISSES and proof:
         yield Reason(
             mechanism,
-            fact("cache_misses", cache=server, resource=case.main.series.subsystem),
+            fact("cache_misses", cache=server, resource=context.main.series.subsystem),
             fact(
                 "misses",
                 **proof.counts,
-                operation=case.main.series.operation,
-                is_sampled=case.main.rows["weight"].max() > 1,
+                operation=context.main.series.operation,
+                is_sampled=context.main.rows["weight"].max() > 1,
             ),
-            case.query(),
+            context.query(),
         )
     elif mechanism is Mechanism.NAME_RESOLUTION:
-        failed = [each for each in case.distinct if each.rows["failed"].any()]
+        failed = [each for each in context.distinct if each.rows["failed"].any()]
         addresses = {each.series.server for each in failed}
         # A row represents all calls of one request to one address, however many failed.
-        rows = np.concatenate([case.timeline.rows[:0], *(e.rows for e in failed)])
+        rows = np.concatenate([context.timeline.rows[:0], *(e.rows for e in failed)])
         pattern = literal(f"(?s).*(?:{conventions.NAME_RESOLUTION_ERRORS}).*")
         yield Reason(
             mechanism,
@@ -58,25 +62,25 @@ def blamed_value(case: Case) -> Reasons:
             for each in values
         )
         condition = f"({' || '.join(tests)})"
-        if proof and case.main.series.signal is Signal.QUEUE:
+        if proof and context.main.series.signal is Signal.QUEUE:
             # A job need not be in the trace of its sender.
             counts = fact("of_instances", **proof.counts)
             query = EvidenceQuery("traces", f"{{ {condition} }}")
         else:
-            counts = case.counts(proof or _of_all(case, name), is_sample=False)
-            query = case.query(condition)
-        claim = fact("served_by", place=case.suspect.place)
+            counts = context.counts(proof or _of_all(context, name), is_sample=False)
+            query = context.query(condition)
+        claim = fact("served_by", place=context.suspect.place)
         yield Reason(name, claim, counts, query, is_stated=True)
     else:
         return unmet("the search blamed no version, place, cache or name resolution")
     return None
 
 
-def _of_all(case: Case, field: str) -> Confinement:
+def _of_all(context: ReasonContext, field: str) -> Confinement:
     """Count how many affected and other requests had the blamed value of `field`, such as a host."""
-    timeline, values = case.timeline, case.suspect.values
+    timeline, values = context.timeline, context.suspect.values
     hits = size = other_hits = others = 0
-    for each in case.distinct:
+    for each in context.distinct:
         rows = timeline.during(each.code, *each.rows["start_s"][[0, -1]])
         sides = (field_of(timeline, field, rows[side]) for side in ("origin", "callee"))
         is_there = np.logical_or(*(np.isin(side, values) for side in sides))

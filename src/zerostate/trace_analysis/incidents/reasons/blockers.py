@@ -8,7 +8,11 @@ from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, R
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons, of_service
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
+    Reasons,
+    of_service,
+)
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -22,13 +26,13 @@ _RELEASE_S: Final = 0.5
 
 
 @rule
-def blocking_call(case: Case) -> Reasons:
-    series, timeline = case.main.series, case.timeline
-    if (series.signal, case.main.effect) != (Signal.CALL, Effect.SLOW):
+def blocking_call(context: ReasonContext) -> Reasons:
+    series, timeline = context.main.series, context.timeline
+    if (series.signal, context.main.effect) != (Signal.CALL, Effect.SLOW):
         return unmet("the fault is no slowdown of calls to a dependency")
-    start_s = case.ranges.during_s[0]
+    start_s = context.ranges.during_s[0]
     waiting = np.concatenate(
-        [each.rows for each in case.distinct if each.series.signal is Signal.CALL]
+        [each.rows for each in context.distinct if each.series.signal is Signal.CALL]
     )
     ends_s = waiting["start_s"] + waiting["time_s"]
     min_count = max(MIN_AFFECTED, CERTAIN_SHARE * len(waiting))
@@ -44,7 +48,7 @@ def blocking_call(case: Case) -> Reasons:
     earlier = rows_of(
         timeline,
         series,
-        case.ranges.before_s[0],
+        context.ranges.before_s[0],
         start_s - ONSET_S,
         server=series.server,
     )

@@ -11,7 +11,7 @@ from zerostate.trace_analysis.error_groups.stack_traces import parse_stack_trace
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.saturation import host_of
-from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons
+from zerostate.trace_analysis.incidents.reasons.context import ReasonContext, Reasons
 from zerostate.trace_analysis.incidents.reasons.exceptions import (
     exception_text,
     nearest_exception,
@@ -46,22 +46,25 @@ _SOCKETS: Final = re.compile(
 
 
 @rule
-def named_dependency(case: Case, error: Reason) -> Reasons:
+def named_dependency(context: ReasonContext, error: Reason) -> Reasons:
     """Yield the only dependency that the exception or the log record of failures names."""
-    own = case.main.series
-    is_unknown = case.suspect.server == own.service or (
+    own = context.main.series
+    is_unknown = context.suspect.server == own.service or (
         own.signal is Signal.CONNECTION and "://" not in own.server
     )
-    if case.suspect.mechanism or not (case.is_failure and is_unknown):
+    if context.suspect.mechanism or not (context.is_failure and is_unknown):
         return unmet("nothing failed, or the spans already show the cause")
     quoted = error.value("error") or error.value("message")
-    exceptions = _exceptions_of_spans(case)
+    exceptions = _exceptions_of_spans(context)
     logged = [
-        each.exception for each in case.logs if any(each.exception) for _ in each.traces
+        each.exception
+        for each in context.logs
+        if any(each.exception)
+        for _ in each.traces
     ]
     sources = [Counter([quoted]), *(_chains(quoted, e) for e in (exceptions, logged))]
     subsystems = defaultdict(set)
-    for series in case.timeline.series:
+    for series in context.timeline.series:
         if series.service == own.service and series.signal is Signal.CALL:
             subsystems[series.server].add(series.subsystem)
     kind, named = (
@@ -90,17 +93,17 @@ def named_dependency(case: Case, error: Reason) -> Reasons:
     return None
 
 
-def status_message(case: Case) -> Reason | None:
+def status_message(context: ReasonContext) -> Reason | None:
     """Return the error that the summary quotes, for failures without an exception or a log record."""
-    labels = case.timeline.labels
-    errors = Counter(labels[code].error for code in case.main.rows["label"].tolist())
-    if not (case.is_failure and errors):
+    labels = context.timeline.labels
+    errors = Counter(labels[code].error for code in context.main.rows["label"].tolist())
+    if not (context.is_failure and errors):
         return None
     [(error, hits)] = errors.most_common(1)
     if 2 * hits <= errors.total():
         return None
-    proof = case.of_failed(hits, errors.total())
-    return Reason("exception", fact("exception", error=error), proof, case.query())
+    proof = context.of_failed(hits, errors.total())
+    return Reason("exception", fact("exception", error=error), proof, context.query())
 
 
 def _has_address(text: str, server: str) -> bool:
@@ -114,12 +117,14 @@ def _is_named(texts: Counter[str], server: str) -> bool:
     return 2 * hits > texts.total()
 
 
-def _exceptions_of_spans(case: Case) -> list[Sequence[str]]:
+def _exceptions_of_spans(context: ReasonContext) -> list[Sequence[str]]:
     """Return the exception of each failure whose spans were read, or empty fields."""
-    rows = case.sample.affected
+    rows = context.sample.affected
     return [
         nearest_exception(spans, key) or ("", "", "")
-        for key, spans in zip(rows["span"].tolist(), case.spans_of(rows), strict=True)
+        for key, spans in zip(
+            rows["span"].tolist(), context.spans_of(rows), strict=True
+        )
         if spans
     ]
 

@@ -12,8 +12,8 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
 )
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.impact.symptoms import label_of
-from zerostate.trace_analysis.incidents.reasons.case import (
-    Case,
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
     Reasons,
     SpanDetail,
     literal,
@@ -52,15 +52,15 @@ def is_response(error: str) -> bool:
 
 
 @rule
-def root_exception(case: Case) -> Reasons:
-    if not case.is_failure:
+def root_exception(context: ReasonContext) -> Reasons:
+    if not context.is_failure:
         return unmet("the fault is no failure")
-    found = [each for each in (_of_spans(case), _of_logs(case)) if each]
+    found = [each for each in (_of_spans(context), _of_logs(context)) if each]
     if not found:
         return unmet(
             "most failures share no unusual exception in spans or logs",
-            sampled=len(case.sample.affected),
-            log_patterns=len(case.logs),
+            sampled=len(context.sample.affected),
+            log_patterns=len(context.logs),
         )
     yield min(found, key=lambda each: is_response(each.value("error")))
     return None
@@ -82,16 +82,18 @@ def _location(fields: Sequence[str]) -> str:
     return shorten_error(" in ".join(filter(None, (position, function))))
 
 
-def _of_spans(case: Case) -> Reason | None:
-    rows, counts = case.sample.affected, Counter[str]()
+def _of_spans(context: ReasonContext) -> Reason | None:
+    rows, counts = context.sample.affected, Counter[str]()
     examples = defaultdict[str, list[Sequence[str]]](list)
     read = 0
-    for key, spans in zip(rows["span"].tolist(), case.spans_of(rows), strict=True):
+    for key, spans in zip(rows["span"].tolist(), context.spans_of(rows), strict=True):
         read += 1 if spans else 0
         if found := nearest_exception(spans, key):
             counts[template := normalise_message(exception_text(found))] += 1
             examples[template].append(found)
-    healthy = [set(_templates(e)) for e in case.spans_of(case.sample.healthy) if e]
+    healthy = [
+        set(_templates(e)) for e in context.spans_of(context.sample.healthy) if e
+    ]
 
     def explains(template: str, share: float) -> bool:
         count, usual = counts[template], sum(template in each for each in healthy)
@@ -102,28 +104,30 @@ def _of_spans(case: Case) -> Reason | None:
     first, second, *_ = *(each for each, _ in counts.most_common(2)), "", ""
     if not explains(first, CERTAIN_SHARE):
         return None
-    proof = case.of_failed(counts[first], read)
+    proof = context.of_failed(counts[first], read)
     if explains(second, _MIN_SECOND_SHARE):
         error = exception_text(examples[second][0])
         proof = fact("second_exception", proof=proof, hits=counts[second], error=error)
     kind, *_ = examples[first][0]
     conditions = [f"event.{conventions.EXCEPTION[0]} = {literal(kind)}"] if kind else []
-    return Reason("exception", _claim(examples[first]), proof, case.query(*conditions))
+    return Reason(
+        "exception", _claim(examples[first]), proof, context.query(*conditions)
+    )
 
 
-def _of_logs(case: Case) -> Reason | None:
+def _of_logs(context: ReasonContext) -> Reason | None:
     """Return the failed requests' root exception according to their log records, or None.
 
     Frameworks that turn an exception into a response often only log it.
     """
-    failed = {low for each in case.alike for low in each.rows["trace_low"].tolist()}
-    status = label_of(case.timeline.labels, case.main.rows).error
+    failed = {low for each in context.alike for low in each.rows["trace_low"].tolist()}
+    status = label_of(context.timeline.labels, context.main.rows).error
     # Without a trace id, a record is weaker evidence than any message of the spans.
-    is_explained = case.main.is_unanswered or (
+    is_explained = context.main.is_unanswered or (
         message_key(status) and not is_response(status)
     )
     by_error = defaultdict(list)
-    for each in case.logs:
+    for each in context.logs:
         is_own = any(each.traces) and not failed.isdisjoint(each.traces)
         is_new = not (any(each.traces) or each.usual or is_explained)
         if any(each.exception) and each.traces and (is_own or is_new):
@@ -137,7 +141,7 @@ def _of_logs(case: Case) -> Reason | None:
     if covered < max(MIN_AFFECTED, CERTAIN_SHARE * max(len(failed), len(set(traces)))):
         return None
     # Only one record of each message is read, and another route may throw it elsewhere.
-    operations = {each.series.operation for each in case.alike}
+    operations = {each.series.operation for each in context.alike}
     claim = _claim([each.exception for each in own], is_located=len(operations) == 1)
     proof = fact(
         "records",
@@ -150,7 +154,7 @@ def _of_logs(case: Case) -> Reason | None:
     )
     words = [word for word in own[0].words if all(word in each.words for each in own)]
     return Reason(
-        "exception", claim, proof, case.log_query(own[0]._replace(words=words))
+        "exception", claim, proof, context.log_query(own[0]._replace(words=words))
     )
 
 

@@ -7,8 +7,8 @@ from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.reasons.case import (
-    Case,
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
     Reasons,
     SpanDetail,
     literal,
@@ -33,9 +33,9 @@ _MAX_SOURCE_CHARS: Final = 60
 
 
 @rule
-def slower_line(case: Case) -> Reasons:
-    main = case.main
-    if case.suspect.mechanism in (Mechanism.STALLED_CALLER, Mechanism.MORE_LOAD):
+def slower_line(context: ReasonContext) -> Reasons:
+    main = context.main
+    if context.suspect.mechanism in (Mechanism.STALLED_CALLER, Mechanism.MORE_LOAD):
         # The line that always took longest then grows most.
         return unmet("everything in the service is slower")
     if main.effect is not Effect.SLOW or main.series.signal not in (
@@ -44,8 +44,8 @@ def slower_line(case: Case) -> Reasons:
     ):
         return unmet("the fault is no slowdown of a service's own code")
     now, before = (
-        _profiles(case, rows[rows["series"] == main.code])
-        for rows in (case.sample.affected, case.sample.healthy)
+        _profiles(context, rows[rows["series"] == main.code])
+        for rows in (context.sample.affected, context.sample.healthy)
     )
     line = grown_line(now, before)
     sampled = sum(each is not None for each in now)
@@ -70,16 +70,16 @@ def slower_line(case: Case) -> Reasons:
         "line",
         fact("line", location=frame.location, source=source),
         fact("line_time", time_s=line.now_s, usual_s=line.before_s),
-        case.query(f"event:name = {literal(PROFILE_EVENT)}"),
+        context.query(f"event:name = {literal(PROFILE_EVENT)}"),
     )
     return None
 
 
-def _profiles(case: Case, rows: Array) -> list[Profile | None]:
+def _profiles(context: ReasonContext, rows: Array) -> list[Profile | None]:
     return [
         _profile(spans, request)
         for request, spans in zip(
-            rows["request"].tolist(), case.spans_of(rows), strict=True
+            rows["request"].tolist(), context.spans_of(rows), strict=True
         )
         if spans
     ]

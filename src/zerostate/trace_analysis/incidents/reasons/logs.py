@@ -19,7 +19,11 @@ from zerostate.trace_analysis.incidents.detector.records import (
 from zerostate.trace_analysis.incidents.impact.symptoms import label_of
 from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
 from zerostate.trace_analysis.incidents.measure.statistics import median
-from zerostate.trace_analysis.incidents.reasons.case import Case, LogPattern, Reasons
+from zerostate.trace_analysis.incidents.reasons.context import (
+    LogPattern,
+    ReasonContext,
+    Reasons,
+)
 from zerostate.trace_analysis.incidents.reasons.exceptions import (
     MAX_MESSAGE_CHARS,
     exception_text,
@@ -59,13 +63,13 @@ def is_new_action(change: LogPattern) -> bool:
 
 
 @rule
-def operator_action(case: Case) -> Reasons:
+def operator_action(context: ReasonContext) -> Reasons:
     """Yield a reload or the like that was not logged before, and with which the fault began."""
-    start_s = case.ranges.during_s[0]
+    start_s = context.ranges.during_s[0]
     # A new process also loads its configuration.
-    if case.suspect.mechanism is Mechanism.DEPLOYMENT:
+    if context.suspect.mechanism is Mechanism.DEPLOYMENT:
         return unmet("a release is blamed")
-    for each in case.logs:
+    for each in context.logs:
         lead_s = start_s - min(each.times_s, default=0)
         is_first = is_new_action(each) and not each.is_partial[1]
         if is_first and -_CLOCK_SKEW_S <= lead_s <= ONSET_S:
@@ -77,10 +81,12 @@ def operator_action(case: Case) -> Reasons:
                     message=shorten_error(each.example, MAX_MESSAGE_CHARS),
                 ),
                 fact("at_onset", lead_s=round(lead_s) if lead_s >= 1 else 0),
-                case.log_query(each),
+                context.log_query(each),
             )
             return None
-    return unmet("no new action was logged at the start", log_patterns=len(case.logs))
+    return unmet(
+        "no new action was logged at the start", log_patterns=len(context.logs)
+    )
 
 
 def logged_exception(
@@ -116,26 +122,26 @@ def logged_exception(
             )
 
 
-def _starts_late(case: Case, pattern: LogPattern) -> bool:
+def _starts_late(context: ReasonContext, pattern: LogPattern) -> bool:
     """Return whether a message was first logged too long after a fault began to be its reason."""
     times_s = np.sort(pattern.times_s)
     if len(times_s) < MIN_AFFECTED:
         return False
-    start_s = min(each.start_s for each in (case.main, *case.alike))
+    start_s = min(each.start_s for each in (context.main, *context.alike))
     # A periodic message comes up to one interval late, and that of a request at its end.
     slack_s = ONSET_S + median(np.diff(times_s))
-    slack_s += median(case.main.rows["request_time_s"])
+    slack_s += median(context.main.rows["request_time_s"])
     return bool(times_s[0] > start_s + slack_s)
 
 
 @rule
-def new_message(case: Case) -> Reasons:
+def new_message(context: ReasonContext) -> Reasons:
     """Yield a new log message that the affected requests write, or else a new warning."""
-    affected = {key for e in case.symptoms for key in e.rows["trace_low"].tolist()}
-    error = message_key(label_of(case.timeline.labels, case.main.rows).error)
-    is_unanswered = case.main.is_unanswered
+    affected = {key for e in context.symptoms for key in e.rows["trace_low"].tolist()}
+    error = message_key(label_of(context.timeline.labels, context.main.rows).error)
+    is_unanswered = context.main.is_unanswered
     found, new_count, related_count = [], 0, 0
-    for each in case.logs:
+    for each in context.logs:
         traces = [trace for trace in each.traces if trace]
         hits = sum(trace in affected for trace in traces)
         is_new = each.rates[0] >= _MIN_RATE_RATIO * each.rates[1]
@@ -143,25 +149,27 @@ def new_message(case: Case) -> Reasons:
             is_related = each.is_warning and not each.usual
         elif traces:
             # Other requests do not write it, and it is no rarity among the affected ones.
-            covered = np.count_nonzero(case.main.rows["start_s"] <= max(each.times_s))
+            covered = np.count_nonzero(
+                context.main.rows["start_s"] <= max(each.times_s)
+            )
             is_related = hits >= max(
                 _MIN_TRACED_SHARE * len(traces), CERTAIN_SHARE * covered
             )
         else:
             is_related = each.is_warning
-        is_callers = each.service != case.suspect.server and not each.is_event
+        is_callers = each.service != context.suspect.server and not each.is_event
         # A service that does not respond logs the exception that ends it outside of requests.
         is_fatal = any(each.exception) and is_unanswered and not is_callers
         is_fatal = is_fatal and not (traces or each.usual)
         # The end of a process is reported only after the fault that leads to it.
         if is_related and not (each.is_event or is_fatal):
-            is_related = not _starts_late(case, each)
+            is_related = not _starts_late(context, each)
         is_proven = each.is_event or (
             len(each.traces) >= MIN_AFFECTED
             and (is_fatal or each.evidence >= MIN_RANGE_EVIDENCE)
         )
         # A record of the failure itself adds nothing to its exception, nor does a caller's.
-        is_echo = case.is_failure and (
+        is_echo = context.is_failure and (
             (any(each.exception) and not is_fatal)
             or (bool(error) and (is_callers or error in each.template))
         )
@@ -173,7 +181,7 @@ def new_message(case: Case) -> Reasons:
     if not found:
         return unmet(
             "no message is new, related to the fault and more than its echo",
-            log_patterns=len(case.logs),
+            log_patterns=len(context.logs),
             new=new_count,
             new_and_related=related_count,
         )
@@ -181,7 +189,7 @@ def new_message(case: Case) -> Reasons:
         found,
         key=lambda e: (
             e[0].is_event,
-            e[0].service == case.suspect.server,
+            e[0].service == context.suspect.server,
             e[0].is_warning,
             e[0].evidence,
         ),
@@ -203,6 +211,6 @@ def new_message(case: Case) -> Reasons:
             is_minimum=best.is_partial[0],
             is_recent=best.is_partial[1],
         ),
-        case.log_query(best),
+        context.log_query(best),
     )
     return None

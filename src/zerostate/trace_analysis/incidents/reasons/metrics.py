@@ -14,7 +14,7 @@ from zerostate.trace_analysis.incidents.measure.saturation import (
 from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
-from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons
+from zerostate.trace_analysis.incidents.reasons.context import ReasonContext, Reasons
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism, saturations
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
@@ -31,31 +31,31 @@ _MAX_STEPS: Final = 1_000
 
 
 @rule
-def saturated_resources(case: Case) -> Reasons:
-    server, timeline = case.suspect.server, case.timeline
+def saturated_resources(context: ReasonContext) -> Reasons:
+    server, timeline = context.suspect.server, context.timeline
     instance = ""
     if server in timeline.services:
         is_own = np.array([*(e.service == server for e in timeline.origins), False])
-        origins = case.served_by[is_own[case.served_by]]
-        found = saturations(timeline, case.meters, origins, case.ranges)
-        instance = _only_instance(case, origins)
-    elif case.suspect.mechanism is Mechanism.ZONE:
+        origins = context.served_by[is_own[context.served_by]]
+        found = saturations(timeline, context.meters, origins, context.ranges)
+        instance = _only_instance(context, origins)
+    elif context.suspect.mechanism is Mechanism.ZONE:
         return unmet("a zone has no metrics")
     else:
         # The callers of a slow dependency saturate too, so only its own host counts.
         host = Origin.of("", {})._replace(host=host_of(server))
-        found = case.meters.saturations({host: 1}, (), case.ranges)
+        found = context.meters.saturations({host: 1}, (), context.ranges)
     if not found:
         return unmet(
             "no metric of the blamed processes or host shows a new saturation",
-            resource_metrics=case.meters.curve_count,
+            resource_metrics=context.meters.curve_count,
         )
     # A lack of CPU time makes requests slow, and fails them only through timeouts.
     has_delay = any(
         each.effect is Effect.HANGING
         or (each.effect in FAILURES and median(each.rows["request_time_s"]) >= STALL_S)
         or each.effect in (Effect.SLOW, Effect.MORE_CALLS)
-        for each in case.symptoms
+        for each in context.symptoms
     )
     resources = {each.meter.resource for each in found}
     if not has_delay and resources <= set(STALLING):
@@ -71,21 +71,21 @@ def saturated_resources(case: Case) -> Reasons:
             if each.meter.is_of_host:
                 owner = fact("place", kind="host", names=(each.curve.owner.host,))
             claim = fact(f"saturated_{resource}", owner=owner)
-            yield Reason(resource, claim, _proof(each), _query(case, each))
+            yield Reason(resource, claim, _proof(each), _query(context, each))
     return None
 
 
-def _only_instance(case: Case, origins: Array) -> str:
+def _only_instance(context: ReasonContext, origins: Array) -> str:
     """Return the name of the only affected instance of a service that has several.
 
     The result is '' otherwise, or if a version, instance or host is already blamed.
     """
-    served = case.timeline.served({case.suspect.server}, *case.ranges.during_s)
+    served = context.timeline.served({context.suspect.server}, *context.ranges.during_s)
     own, serving = (
-        {case.timeline.origins[code].instance for code in np.unique(each).tolist()}
+        {context.timeline.origins[code].instance for code in np.unique(each).tolist()}
         for each in (origins, served["origin"])
     )
-    if case.suspect.value or len(own) != 1 or "" in own or serving <= own:
+    if context.suspect.value or len(own) != 1 or "" in own or serving <= own:
         return ""
     return str(min(own))
 
@@ -99,7 +99,7 @@ def _proof(saturation: Saturation) -> Fact:
     return fact("level", label=meter.label, value=fact(unit, value=during), usual=usual)
 
 
-def _query(case: Case, saturation: Saturation) -> EvidenceQuery:
+def _query(context: ReasonContext, saturation: Saturation) -> EvidenceQuery:
     meter, curve, _, _ = saturation
     service, kind, attributes, group_by = curve.source
     statistic = "sum"
@@ -109,7 +109,7 @@ def _query(case: Case, saturation: Saturation) -> EvidenceQuery:
         statistic = "avg"
     # With two steps per export, one of them has the value of that export alone.
     interval_s = median(np.diff(curve.times_s)) if len(curve.times_s) > 1 else 0
-    start_s, end_s = case.ranges.during_s
+    start_s, end_s = context.ranges.during_s
     shortest_s = math.ceil((end_s - start_s + BASELINE_S) / _MAX_STEPS)
     parameters = (
         ("attributes", attribute_filter(attributes)),

@@ -8,8 +8,8 @@ from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import MIN_CONFINEMENT_EVIDENCE
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
-from zerostate.trace_analysis.incidents.reasons.case import (
-    Case,
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
     Reasons,
     any_of,
     pattern_of,
@@ -32,12 +32,15 @@ _WORDS: Final = re.compile(
 
 
 @rule
-def unfinished_path(case: Case) -> Reasons:
-    rows, series = case.sample.affected, case.main.series
+def unfinished_path(context: ReasonContext) -> Reasons:
+    rows, series = context.sample.affected, context.main.series
     if series.signal not in (Signal.TRANSIT, Signal.OWN):
         return unmet("the fault is not in a service or a call to one")
     # The requests that merely queued behind them were served in the end.
-    now, healthy = _paths(case, rows, is_lost=True), _paths(case, case.sample.healthy)
+    now, healthy = (
+        _paths(context, rows, is_lost=True),
+        _paths(context, context.sample.healthy),
+    )
     [(path, hits)] = now.most_common(1) or [("", 0)]
     if not path or hits < max(MIN_AFFECTED, CERTAIN_SHARE * now.total()):
         return unmet("most affected requests have a route, or different paths")
@@ -60,17 +63,23 @@ def unfinished_path(case: Case) -> Reasons:
             hits=hits,
             size=now.total(),
             service=series.service,
-            is_sampled=case.is_sampled(case.sample.requests.is_affected),
+            is_sampled=context.is_sampled(context.sample.requests.is_affected),
         ),
-        case.query(any_of(f"span.{key} =~ {pattern}" for key in conventions.URL_PATH)),
+        context.query(
+            any_of(f"span.{key} =~ {pattern}" for key in conventions.URL_PATH)
+        ),
     )
     return None
 
 
-def _paths(case: Case, rows: Array, *, is_lost: bool = False) -> Counter[str]:
+def _paths(
+    context: ReasonContext, rows: Array, *, is_lost: bool = False
+) -> Counter[str]:
     """Count requests by URL path, with ids masked. Spans that are named after a route count as ''."""
     paths = Counter[str]()
-    for key, spans in zip(rows["request"].tolist(), case.spans_of(rows), strict=True):
+    for key, spans in zip(
+        rows["request"].tolist(), context.spans_of(rows), strict=True
+    ):
         requests = [each for each in spans if each.is_request]
         for span in requests[-1:] if is_lost else requests:
             if span.key == key:

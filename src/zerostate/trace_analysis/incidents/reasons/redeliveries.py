@@ -5,8 +5,8 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.reasons.attributes import plain_value
-from zerostate.trace_analysis.incidents.reasons.case import (
-    Case,
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
     Reasons,
     SpanDetail,
     literal,
@@ -23,20 +23,23 @@ _KEYS: Final = (*conventions.PARTITION, *conventions.OFFSET, *conventions.MESSAG
 
 
 @rule
-def poison_message(case: Case) -> Reasons:
-    if not case.is_failure:
+def poison_message(context: ReasonContext) -> Reasons:
+    if not context.is_failure:
         return unmet("the fault is no failure")
     # Deliveries of one message may share its trace.
-    failed = {key for each in case.symptoms for key in each.rows["request"].tolist()}
+    failed = {key for each in context.symptoms for key in each.rows["request"].tolist()}
     spans = [
-        s for own in case.spans_of(case.sample.affected) for s in own if s.key in failed
+        s
+        for own in context.spans_of(context.sample.affected)
+        for s in own
+        if s.key in failed
     ]
     messages = Counter(map(_identity, spans))
     # Some producers give all messages the same id.
-    healthy = case.sample.healthy
+    healthy = context.sample.healthy
     processed = {
         _identity(span)
-        for own, row in zip(case.spans_of(healthy), healthy, strict=True)
+        for own, row in zip(context.spans_of(healthy), healthy, strict=True)
         for span in own
         if span.key == row["request"]
     }
@@ -60,8 +63,8 @@ def poison_message(case: Case) -> Reasons:
     yield Reason(
         "message",
         fact(kind, name=name, partition=partition, offset=offset),
-        case.of_failed(count, len(spans), "deliveries"),
-        case.query(*(f"span.{key} = {literal(value)}" for key, value in identity)),
+        context.of_failed(count, len(spans), "deliveries"),
+        context.query(*(f"span.{key} = {literal(value)}" for key, value in identity)),
     )
     return None
 

@@ -8,8 +8,8 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.reasons.case import (
-    Case,
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
     Reasons,
     any_of,
     literal,
@@ -28,10 +28,10 @@ _MIN_RESTARTS: Final = 2
 
 
 @rule
-def crash_loop(case: Case) -> Reasons:
-    timeline, (start_s, end_s) = case.timeline, case.ranges.during_s
+def crash_loop(context: ReasonContext) -> Reasons:
+    timeline, (start_s, end_s) = context.timeline, context.ranges.during_s
     rows = timeline.served(
-        {case.suspect.server}, start_s - AFTERMATH_S, end_s + AFTERMATH_S
+        {context.suspect.server}, start_s - AFTERMATH_S, end_s + AFTERMATH_S
     )
     codes, firsts = np.unique(rows["origin"], return_index=True)
     lasts = len(rows) - 1 - np.unique(rows["origin"][::-1], return_index=True)[1]
@@ -42,7 +42,7 @@ def crash_loop(case: Case) -> Reasons:
     )
     unanswered = [
         each.rows["start_s"][each.rows["failed"] & (each.rows["callee"] < 0)]
-        for each in case.distinct
+        for each in context.distinct
         if each.series.signal is Signal.TRANSIT
     ]
     unanswered_s = np.sort(np.concatenate([np.empty(0), *unanswered]))
@@ -71,9 +71,9 @@ def crash_loop(case: Case) -> Reasons:
     served = f"{of_service(processes[0])} && {any_of(map(_of_process, processes))}"
     yield Reason(
         "restarts",
-        fact("restarts", service=case.suspect.server, count=len(generations)),
+        fact("restarts", service=context.suspect.server, count=len(generations)),
         fact("gaps"),
-        EvidenceQuery("traces", f"{{ {served} }} || {case.query().text}"),
+        EvidenceQuery("traces", f"{{ {served} }} || {context.query().text}"),
     )
     return None
 

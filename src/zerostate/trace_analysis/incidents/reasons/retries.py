@@ -8,8 +8,8 @@ from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, R
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
-from zerostate.trace_analysis.incidents.reasons.case import (
-    Case,
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
     Reasons,
     any_of,
     of_service,
@@ -22,20 +22,20 @@ _MIN_RATIO: Final = 2
 
 
 @rule
-def retry_storm(case: Case) -> Reasons:
+def retry_storm(context: ReasonContext) -> Reasons:
     # Retries of calls that are refused at once put no load on their callee.
-    if not any(each.effect is Effect.SLOW for each in case.symptoms):
+    if not any(each.effect is Effect.SLOW for each in context.symptoms):
         return unmet("nothing became slow")
-    timeline = case.timeline
+    timeline = context.timeline
     now, before = (
         rows_of(
             timeline,
-            case.main.series,
+            context.main.series,
             *each,
-            server=case.suspect.server,
+            server=context.suspect.server,
             signal=Signal.TRANSIT,
         )
-        for each in case.ranges
+        for each in context.ranges
     )
     retried = now[now["has_failed_span"] & (now["calls"] > 1)]
     if min(len(retried), len(before)) < MIN_BASELINE:
@@ -58,7 +58,7 @@ def retry_storm(case: Case) -> Reasons:
     callers = tuple(sorted({each.service for each in origins}))
     yield Reason(
         "retries",
-        fact("retries", callers=callers, server=case.suspect.server),
+        fact("retries", callers=callers, server=context.suspect.server),
         fact("calls_per_request", calls=calls, usual=usual),
         EvidenceQuery(
             "traces",

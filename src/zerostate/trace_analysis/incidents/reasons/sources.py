@@ -13,7 +13,11 @@ from zerostate.trace_analysis.incidents.measure.saturation import EXPORT_INTERVA
 from zerostate.trace_analysis.incidents.reasons.attributes import shared_value
 from zerostate.trace_analysis.incidents.reasons.blamed import blamed_value
 from zerostate.trace_analysis.incidents.reasons.blockers import blocking_call
-from zerostate.trace_analysis.incidents.reasons.case import Case, Reasons, literal
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
+    Reasons,
+    literal,
+)
 from zerostate.trace_analysis.incidents.reasons.dependencies import (
     named_dependency,
     status_message,
@@ -44,7 +48,7 @@ from zerostate.trace_analysis.reading.tables import conventions
 
 MAX_REASONS: Final = 6
 
-SOURCES: Final[Sequence[Callable[[Case], Iterator[Reason]]]] = (
+SOURCES: Final[Sequence[Callable[[ReasonContext], Iterator[Reason]]]] = (
     poison_message,
     occupying_job,
     blamed_value,
@@ -66,20 +70,20 @@ SOURCES: Final[Sequence[Callable[[Case], Iterator[Reason]]]] = (
 """A trigger comes before the state that it leads to, and that before its messages."""
 
 
-def reasons_of(case: Case) -> list[Reason]:
+def reasons_of(context: ReasonContext) -> list[Reason]:
     found: dict[str, Reason] = {}
     # The attributes of the network's spans describe tasks, which are not at fault.
-    is_network = is_of_network(case.timeline, case.main)
+    is_network = is_of_network(context.timeline, context.main)
     for source in (_recorded_fault,) if is_network else SOURCES:
-        for reason in source(case):
-            found.setdefault(reason.kind, _with_range(case, reason))
-    if error := found.get("exception") or found.get("log") or status_message(case):
-        found |= {each.kind: each for each in named_dependency(case, error)}
+        for reason in source(context):
+            found.setdefault(reason.kind, _with_range(context, reason))
+    if error := found.get("exception") or found.get("log") or status_message(context):
+        found |= {each.kind: each for each in named_dependency(context, error)}
     # What the deliveries of a message or the requests of a surge share only identifies them.
     if "message" in found or "surge" in found:
         found.pop("attribute", None)
     # That a crashing service refuses its callers says nothing about why it crashes.
-    if "restarts" in found and case.main.series.service != case.suspect.server:
+    if "restarts" in found and context.main.series.service != context.suspect.server:
         found.pop("exception", None)
     if "attribute" in found and _is_weaker(found["attribute"], found):
         found["attribute"] = found.pop("attribute")
@@ -100,9 +104,9 @@ def _is_weaker(attribute: Reason, found: Mapping[str, Reason]) -> bool:
     return not is_clear and not found.keys().isdisjoint(("table", "blocker"))
 
 
-def _with_range(case: Case, reason: Reason) -> Reason:
+def _with_range(context: ReasonContext, reason: Reason) -> Reason:
     """Set the time range of a reason's query to that of the fault, with wider margins for metrics."""
-    start_s, end_s = case.ranges.during_s
+    start_s, end_s = context.ranges.during_s
     range_s = start_s - ONSET_S, end_s + 1
     if reason.query.signal == "metrics":
         range_s = start_s - BASELINE_S, end_s + EXPORT_INTERVAL_S
@@ -110,9 +114,9 @@ def _with_range(case: Case, reason: Reason) -> Reason:
 
 
 @rule
-def _recorded_fault(case: Case) -> Reasons:
+def _recorded_fault(context: ReasonContext) -> Reasons:
     """Yield the error that a peer of the task network recorded as the reason for a fault."""
-    failure = failure_behind(case.timeline, case.suspect.server, case.symptoms)
+    failure = failure_behind(context.timeline, context.suspect.server, context.symptoms)
     if not failure:
         return unmet("no peer recorded an error")
     key = conventions.NETWORK_KEYS["code"]

@@ -11,8 +11,8 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
     evidence,
 )
 from zerostate.trace_analysis.incidents.reasons.attributes import candidates, is_result
-from zerostate.trace_analysis.incidents.reasons.case import (
-    Case,
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
     Reasons,
     of_service,
     pattern_of,
@@ -31,8 +31,8 @@ _MAX_USUAL_SHARE: Final = 0.3
 
 
 @rule
-def surge(case: Case) -> Reasons:
-    requests, is_read = case.load.requests, case.is_read(case.load)
+def surge(context: ReasonContext) -> Reasons:
+    requests, is_read = context.load.requests, context.is_read(context.load)
     is_now, is_before = requests.is_affected & is_read, requests.is_earlier & is_read
     if not (is_now.any() and is_before.any()):
         return unmet("the load has not risen, or its traces were not read")
@@ -46,12 +46,12 @@ def surge(case: Case) -> Reasons:
 
     total, usual_total = rates(is_now | is_before)
     found = []
-    for each in candidates(case, case.load):
+    for each in candidates(context, context.load):
         now, before = each.has_value[is_now], each.has_value[is_before & each.has_key]
         if (
             (each.key.scope, each.operator) != ("span", "=")
             or each.is_of_process
-            or is_result(case, each.key)
+            or is_result(context, each.key)
             or not len(before)
             or before.mean() > _MAX_USUAL_SHARE
         ):
@@ -85,10 +85,12 @@ def surge(case: Case) -> Reasons:
 
 
 @rule
-def expensive_route(case: Case) -> Reasons:
+def expensive_route(context: ReasonContext) -> Reasons:
     """Yield the route that was called far more often, and took most of a service's time."""
-    timeline, service = case.timeline, case.service
-    demand = case.suspect.demand or new_demand(timeline, service, *case.ranges.during_s)
+    timeline, service = context.timeline, context.service
+    demand = context.suspect.demand or new_demand(
+        timeline, service, *context.ranges.during_s
+    )
     if isinstance(demand, Unmet):
         return demand
     own, share, usual_share = demand
@@ -110,13 +112,13 @@ def expensive_route(case: Case) -> Reasons:
 
 
 @rule
-def expensive_client(case: Case) -> Reasons:
+def expensive_client(context: ReasonContext) -> Reasons:
     """Yield a new attribute value, such as a tenant, whose requests took most of a service's time."""
-    if case.is_failure and case.suspect.server != case.service:
+    if context.is_failure and context.suspect.server != context.service:
         return unmet("requests that wait for a broken dependency are its victims")
-    requests, found = case.longest.requests, []
-    total = len(case.timeline.served({case.service}, *case.ranges.during_s))
-    for each in candidates(case, case.longest):
+    requests, found = context.longest.requests, []
+    total = len(context.timeline.served({context.service}, *context.ranges.during_s))
+    for each in candidates(context, context.longest):
         is_new = not each.has_value[requests.is_earlier].any()
         is_of_client = (each.key.scope, each.operator, len(each.values)) == (
             "span",
@@ -126,7 +128,7 @@ def expensive_client(case: Case) -> Reasons:
         if (
             is_new
             and is_of_client
-            and not (each.is_of_process or is_result(case, each.key))
+            and not (each.is_of_process or is_result(context, each.key))
         ):
             count, others = (
                 each.has_value.sum(),
@@ -143,13 +145,13 @@ def expensive_client(case: Case) -> Reasons:
     if not found:
         return unmet(
             "no new attribute value marks long requests that occupy the service",
-            compared=len(case.longest.rows),
+            compared=len(context.longest.rows),
         )
     _, best, proof = max(found, key=lambda each: (each[0], each[1].has_identifying_key))
     query = EvidenceQuery("traces", f"{{ {' && '.join(best.conditions())} }}")
     yield Reason(
         "surge",
-        fact("client", condition=best.fact, service=case.service),
+        fact("client", condition=best.fact, service=context.service),
         proof,
         query,
     )

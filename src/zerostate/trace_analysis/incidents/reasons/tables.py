@@ -14,8 +14,8 @@ from zerostate.trace_analysis.incidents.impact.symptoms import label_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import MAX_VALUES
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.reasons.case import (
-    Case,
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
     Reasons,
     any_of,
     literal,
@@ -35,14 +35,14 @@ _MIN_RISE_RATIO: Final = 2
 
 
 @rule
-def slow_table(case: Case) -> Reasons:
-    timeline, series = case.timeline, case.main.series
-    if series.signal is not Signal.CALL or case.is_failure:
+def slow_table(context: ReasonContext) -> Reasons:
+    timeline, series = context.timeline, context.main.series
+    if series.signal is not Signal.CALL or context.is_failure:
         return unmet("the fault is no slowdown of calls to a dependency")
-    rows = Loss([e for e in case.alike if e.series[3:] == series[3:]]).rows
+    rows = Loss([e for e in context.alike if e.series[3:] == series[3:]]).rows
     calls = partial(rows_of, timeline, series, server=series.server, signal=Signal.CALL)
     shares = _shares(timeline, rows)
-    usual = _shares(timeline, calls(*case.ranges.before_s))
+    usual = _shares(timeline, calls(*context.ranges.before_s))
     # Of tables that are joined, the one at fault has no healthy queries meanwhile.
     meanwhile = calls(rows["start_s"][0], rows["start_s"][-1])
     healthy = _shares(timeline, meanwhile[~np.isin(meanwhile["span"], rows["span"])])
@@ -57,7 +57,7 @@ def slow_table(case: Case) -> Reasons:
             largest_share=max(shares.values(), default=0),
         )
     tables = [name for name in scores if scores[name] >= max(scores.values()) - _TIE]
-    statement = label_of(timeline.labels, case.main.rows, case.main.delays_s).text
+    statement = label_of(timeline.labels, context.main.rows, context.main.delays_s).text
     labels = (timeline.labels[code] for code in np.unique(rows["label"]).tolist())
     statements = {each.text for each in labels if set(tables) & set(each.tables)}
     if statements <= {statement} and all(each in shorten(statement) for each in tables):
@@ -74,7 +74,7 @@ def slow_table(case: Case) -> Reasons:
             count=len(rows),
             is_sampled=rows["weight"].max() > 1,
         ),
-        case.query(
+        context.query(
             any_of(f"{field_of(key)} =~ {pattern}" for key in conventions.STATEMENT)
         ),
     )

@@ -3,8 +3,8 @@
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.grouping.backlogs import occupation
 from zerostate.trace_analysis.incidents.impact.losses import Loss
-from zerostate.trace_analysis.incidents.reasons.case import (
-    Case,
+from zerostate.trace_analysis.incidents.reasons.context import (
+    ReasonContext,
     Reasons,
     literal,
     of_service,
@@ -15,12 +15,12 @@ from zerostate.trace_analysis.incidents.shared.facts import fact
 
 
 @rule
-def occupying_job(case: Case) -> Reasons:
-    if not case.backlog or case.suspect.mechanism is Mechanism.STOPPED:
+def occupying_job(context: ReasonContext) -> Reasons:
+    if not context.backlog or context.suspect.mechanism is Mechanism.STOPPED:
         return unmet("no messages waited for running workers")
-    timeline, backlog = case.timeline, Loss(case.backlog)
+    timeline, backlog = context.timeline, Loss(context.backlog)
     found = occupation(timeline, backlog)
-    if not found or timeline.series[found.code].service != case.suspect.server:
+    if not found or timeline.series[found.code].service != context.suspect.server:
         return unmet("no job of the blamed service has newly taken most of its time")
     operation = timeline.series[found.code].operation
     service = of_service(timeline.origins[timeline.of(found.code)["origin"][0]])

@@ -23,8 +23,8 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.search.context import SearchContext
 from zerostate.trace_analysis.incidents.search.places import affected_place
-from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.search.suspect import (
     Mechanism,
     SuspectedCause,
@@ -63,7 +63,7 @@ def _has_slow_calls(loss: Loss) -> bool:
 
 
 @rule
-def lack_of_descriptors(scene: Scene, loss: Loss) -> SuspectedCause | None:
+def lack_of_descriptors(context: SearchContext, loss: Loss) -> SuspectedCause | None:
     """Blame the caller if its calls failed because it had run out of file descriptors."""
     symptom = loss.core.main
     # A callee that responded may have sent the text of its own error.
@@ -71,63 +71,63 @@ def lack_of_descriptors(scene: Scene, loss: Loss) -> SuspectedCause | None:
         symptom.series.signal in (Signal.CALL, Signal.CONNECTION)
         or symptom.is_unanswered
     )
-    has_error = fails_with(scene.timeline, symptom, conventions.DESCRIPTOR_ERRORS)
+    has_error = fails_with(context.timeline, symptom, conventions.DESCRIPTOR_ERRORS)
     return _caller(loss, None) if is_unanswered and has_error else None
 
 
 @rule
-def starvation(scene: Scene, loss: Loss) -> SuspectedCause | None:
+def starvation(context: SearchContext, loss: Loss) -> SuspectedCause | None:
     """Blame a slow service's load if a surge of requests to one route kept it busy."""
     service, core = loss.series.service, loss.core
-    is_slow_itself = any(e.series.server == service for e in scene.concurrent(loss))
+    is_slow_itself = any(e.series.server == service for e in context.concurrent(loss))
     if not (loss.is_delay and is_slow_itself):
         return None
-    demand = new_demand(scene.timeline, service, core.start_s, core.end_s)
+    demand = new_demand(context.timeline, service, core.start_s, core.end_s)
     if not isinstance(demand, Demand):
         return None
     return SuspectedCause(core.main, service, Mechanism.MORE_LOAD, demand=demand)
 
 
 @rule
-def saturation(scene: Scene, loss: Loss) -> SuspectedCause | None:
+def saturation(context: SearchContext, loss: Loss) -> SuspectedCause | None:
     """Blame the caller for slow calls if it lacked CPU time, and so read the responses late."""
     if not _has_slow_calls(loss):
         return None
     symptom = loss.core.main
     found = saturations(
-        scene.timeline, scene.meters, symptom.rows["origin"], ranges_of([symptom])
+        context.timeline, context.meters, symptom.rows["origin"], ranges_of([symptom])
     )
     # A callee on the same host may be what saturates that.
     if any(e.meter.resource in STALLING and not e.meter.is_of_host for e in found):
-        place = affected_place(scene, loss, "origin")
+        place = affected_place(context, loss, "origin")
         return place or _caller(loss, Mechanism.SATURATION)
     return None
 
 
 @rule
-def network_delay(scene: Scene, loss: Loss) -> SuspectedCause | None:
+def network_delay(context: SearchContext, loss: Loss) -> SuspectedCause | None:
     """Blame the caller's network if its incoming and outgoing calls are delayed alike."""
     is_delayed = _has_slow_calls(loss) and _is_caller_delayed(
-        scene.timeline, loss.core.main, scene.symptoms_beside(loss)
+        context.timeline, loss.core.main, context.symptoms_beside(loss)
     )
     return _caller(loss, Mechanism.DELAYED_CALLER) if is_delayed else None
 
 
 @rule
-def exhausted_pool(scene: Scene, loss: Loss) -> SuspectedCause | None:
+def exhausted_pool(context: SearchContext, loss: Loss) -> SuspectedCause | None:
     """Blame the caller's pool if requests wait for connections, although queries are as usual."""
     has_slow_queries = any(
         each.series.server == loss.series.server and each.series.signal is Signal.CALL
-        for each in scene.concurrent(loss)
+        for each in context.concurrent(loss)
     )
     if loss.series.signal is not Signal.CONNECTION or has_slow_queries:
         return None
-    is_exhausted = _waits_for_pool(scene.timeline, loss.core)
+    is_exhausted = _waits_for_pool(context.timeline, loss.core)
     return _caller(loss, Mechanism.POOL) if is_exhausted else None
 
 
 @rule
-def more_calls(_scene: Scene, loss: Loss) -> SuspectedCause | None:
+def more_calls(_scene: SearchContext, loss: Loss) -> SuspectedCause | None:
     """Blame the caller if each request makes more calls than before, and they are not retries."""
     rows, baseline = loss.core.main.rows, loss.core.main.baseline
     if loss.series.signal is Signal.CONNECTION or not makes_more_calls(rows, baseline):
@@ -135,29 +135,31 @@ def more_calls(_scene: Scene, loss: Loss) -> SuspectedCause | None:
     return None if are_retries(rows, baseline) else _caller(loss, Mechanism.MORE_CALLS)
 
 
-def stalls(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
+def stalls(context: SearchContext) -> Iterator[tuple[Loss, SuspectedCause]]:
     """Blame a service if most parts of its requests, such as calls to different callees, slow down."""
     delays = [
-        e for e in scene.losses if e.effect is Effect.SLOW and e.series.signal in _PARTS
+        e
+        for e in context.losses
+        if e.effect is Effect.SLOW and e.series.signal in _PARTS
     ]
-    stalled = {each for each in delays if _is_stalled(scene, each)}
+    stalled = {each for each in delays if _is_stalled(context, each)}
     for loss in delays:
         # The own code has no delay per call by which it could be compared with the callees.
         is_part = loss.series.signal is Signal.OWN and any(
             each.series.service == loss.series.service
             and loss.delay_s <= _MAX_DELAY_RATIO * each.delay_s
-            for each in stalled.intersection(scene.concurrent(loss))
+            for each in stalled.intersection(context.concurrent(loss))
         )
         if is_part or loss in stalled:
             yield loss, _caller(loss, Mechanism.STALLED_CALLER)
 
 
 @rule
-def _is_stalled(scene: Scene, loss: Loss) -> bool:
+def _is_stalled(context: SearchContext, loss: Loss) -> bool:
     """Return whether a service's other calls or its own code slowed down like those in `loss`."""
     service, server = loss.series.service, loss.series.server
     harmful = [
-        e for e in scene.losses if e.is_delay and not e.is_minor and e.coincides(loss)
+        e for e in context.losses if e.is_delay and not e.is_minor and e.coincides(loss)
     ]
     is_shared = server != service and any(
         each.series.server == server and each.series.service != service
@@ -165,13 +167,13 @@ def _is_stalled(scene: Scene, loss: Loss) -> bool:
     )
     if is_shared or are_retries(loss.main.rows, loss.main.baseline):
         return False
-    parts = _slowdowns(scene, loss.core)
+    parts = _slowdowns(context, loss.core)
     if (main := parts.pop(server, None)) is None:
         return False
     slow = {name for name, each in parts.items() if each.is_like(main)}
     # A part that became slow at another time has a fault of its own.
     slow -= {e.series.server for e in harmful} - {
-        e.series.server for e in scene.concurrent(loss)
+        e.series.server for e in context.concurrent(loss)
     }
     # A delay in the network leaves the service's own code as fast as it was.
     spared = parts.keys() - slow - {service}
@@ -216,9 +218,9 @@ class _Slowdown(NamedTuple):
         return self.per_call_s * _MAX_DELAY_RATIO >= other.per_call_s > 0
 
 
-def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
+def _slowdowns(context: SearchContext, loss: Loss) -> dict[str, _Slowdown]:
     """Return how much a service's own code and each of its callees slowed down during a fault."""
-    timeline, parts = scene.timeline, defaultdict(list)
+    timeline, parts = context.timeline, defaultdict(list)
     usual_counts = Counter[str]()
     operations = {each.series.operation for each in loss.symptoms}
     for code, series in enumerate(timeline.series):
@@ -229,7 +231,7 @@ def _slowdowns(scene: Scene, loss: Loss) -> dict[str, _Slowdown]:
             rows = rows[np.isin(rows["request"], loss.rows["request"])]
         elif series.server in (series.service, loss.series.server):
             continue
-        before = scene.before(code, loss)
+        before = context.before(code, loss)
         if usual_s := median(before["time_s"]):
             usual_counts[series.server] += len(before)
             rows = rows[~(np.isnan(rows["time_s"]) | rows["is_background"])]

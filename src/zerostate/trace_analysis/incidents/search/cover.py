@@ -23,7 +23,7 @@ from zerostate.trace_analysis.incidents.search import (
     places,
     releases,
 )
-from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.search.context import SearchContext
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import MINOR_RATIO, MOST_SHARE
@@ -32,7 +32,7 @@ _Cause = tuple[str, Mechanism | None]
 _Suspects = dict[_Cause, SuspectedCause]
 
 
-_Finder = Callable[[Scene], Iterable[tuple[Loss, SuspectedCause]]]
+_Finder = Callable[[SearchContext], Iterable[tuple[Loss, SuspectedCause]]]
 
 
 class _Source(NamedTuple):
@@ -42,12 +42,12 @@ class _Source(NamedTuple):
     is_conclusive: bool = False
 
 
-def _each(find: Callable[[Scene, Loss], SuspectedCause | None]) -> _Finder:
+def _each(find: Callable[[SearchContext, Loss], SuspectedCause | None]) -> _Finder:
     """Apply a rule to each set of slow or failed requests, skipping backlogs and missing requests."""
-    return lambda scene: (
+    return lambda context: (
         (loss, suspect)
-        for loss in scene.losses
-        if not _has_no_calls(loss) and (suspect := find(scene, loss))
+        for loss in context.losses
+        if not _has_no_calls(loss) and (suspect := find(context, loss))
     )
 
 
@@ -56,23 +56,23 @@ def _has_no_calls(loss: Loss) -> bool:
 
 
 @rule
-def _peers(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
+def _peers(context: SearchContext) -> Iterator[tuple[Loss, SuspectedCause]]:
     """Blame the responsible executor, relay or requester for each fault in the task network."""
-    for loss in scene.losses:
-        if network_faults.is_of_network(scene.timeline, symptom := loss.core.main):
+    for loss in context.losses:
+        if network_faults.is_of_network(context.timeline, symptom := loss.core.main):
             yield (
                 loss,
                 SuspectedCause(
-                    symptom, network_faults.responsible(scene.timeline, symptom)
+                    symptom, network_faults.responsible(context.timeline, symptom)
                 ),
             )
 
 
-def _charged(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
+def _charged(context: SearchContext) -> Iterator[tuple[Loss, SuspectedCause]]:
     """Blame the service or dependency at which the time was spent or the failure occurred."""
     return (
         (each, SuspectedCause(each.core.main, each.series.server))
-        for each in scene.losses
+        for each in context.losses
     )
 
 
@@ -98,12 +98,12 @@ _SOURCES: Final = (
 """Most specific first: an earlier suspect implicates less healthy work."""
 
 
-def _suspects_of(scene: Scene) -> dict[Loss, list[SuspectedCause]]:
+def _suspects_of(context: SearchContext) -> dict[Loss, list[SuspectedCause]]:
     """Return the possible causes of each set of slow or failed requests, most specific first."""
-    suspects: dict[Loss, list[SuspectedCause]] = {each: [] for each in scene.losses}
+    suspects: dict[Loss, list[SuspectedCause]] = {each: [] for each in context.losses}
     concluded: set[Loss] = set()
     for source in _SOURCES:
-        for loss, suspect in source.find(scene):
+        for loss, suspect in source.find(context):
             if loss not in concluded:
                 suspects[loss].append(suspect)
                 if source.is_conclusive:
@@ -118,13 +118,15 @@ def search(
     baseline: Timeline | None = None,
 ) -> dict[Loss, SuspectedCause]:
     """Return the most likely cause of each set of slow or failed requests in an environment."""
-    scene = Scene(timeline, losses, meters, baseline)
-    suspects = {loss: _by_cause(loss, own) for loss, own in _suspects_of(scene).items()}
+    context = SearchContext(timeline, losses, meters, baseline)
+    suspects = {
+        loss: _by_cause(loss, own) for loss, own in _suspects_of(context).items()
+    }
     chosen: dict[Loss, SuspectedCause] = {}
-    for loss in scene.losses:
+    for loss in context.losses:
         others = [
             each
-            for each in scene.concurrent(loss)
+            for each in context.concurrent(loss)
             if each.series.server == loss.series.server
             and not _is_side_effect(each.core, loss.core)
             and not _is_mostly_spared(timeline, each.core, loss.core)

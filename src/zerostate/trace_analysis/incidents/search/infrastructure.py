@@ -19,8 +19,8 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.search.context import SearchContext
 from zerostate.trace_analysis.incidents.search.releases import release
-from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -50,32 +50,32 @@ _MIN_MISS_RISE: Final = 0.3
 
 
 @rule
-def slow_relay(scene: Scene, loss: Loss) -> SuspectedCause | None:
+def slow_relay(context: SearchContext, loss: Loss) -> SuspectedCause | None:
     """Blame an intermediary, such as a proxy, if only the calls that it forwards are slow in transit."""
     symptom = loss.core.main
-    is_slow = _is_relay_slow(symptom, scene.symptoms_beside(loss))
+    is_slow = _is_relay_slow(symptom, context.symptoms_beside(loss))
     return SuspectedCause(symptom, symptom.series.relay) if is_slow else None
 
 
 @rule
-def name_resolution(scene: Scene, loss: Loss) -> SuspectedCause | None:
+def name_resolution(context: SearchContext, loss: Loss) -> SuspectedCause | None:
     """Blame DNS if several host names cannot be resolved. A single name may just be wrong."""
 
     def is_unresolved(symptom: Symptom) -> bool:
-        return fails_with(scene.timeline, symptom, conventions.NAME_RESOLUTION_ERRORS)
+        return fails_with(context.timeline, symptom, conventions.NAME_RESOLUTION_ERRORS)
 
     if not is_unresolved(symptom := loss.core.main):
         return None
-    failed = (e for e in scene.losses if e.coincides(loss) and is_unresolved(e.main))
+    failed = (e for e in context.losses if e.coincides(loss) and is_unresolved(e.main))
     if len({host_of(each.series.server) for each in failed}) <= 1:
         return None
     return SuspectedCause(symptom, NAME_RESOLUTION, Mechanism.NAME_RESOLUTION)
 
 
 @rule
-def broker(scene: Scene, loss: Loss) -> SuspectedCause | None:
+def broker(context: SearchContext, loss: Loss) -> SuspectedCause | None:
     """Blame the broker if messages cannot be sent, because it cannot be reached."""
-    timeline, symptom = scene.timeline, loss.core.main
+    timeline, symptom = context.timeline, loss.core.main
     if not fails_with(timeline, symptom, UNREACHABLE_ERRORS):
         return None
     is_queue = any(
@@ -86,25 +86,25 @@ def broker(scene: Scene, loss: Loss) -> SuspectedCause | None:
 
 
 @rule
-def cache_misses(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
+def cache_misses(context: SearchContext) -> Iterator[tuple[Loss, SuspectedCause]]:
     """Blame a cache for database delays if far more of its lookups are now followed by a query."""
     calls = [
         each
-        for each in scene.losses
+        for each in context.losses
         if each.series.signal in (Signal.CALL, Signal.CONNECTION)
     ]
     proven: dict[Loss, SuspectedCause] = {}
     # Misses can only overload a database. One that fails no longer refills the cache.
     for loss in (each for each in calls if each.is_delay):
         for symptom in sorted(loss.symptoms, key=lambda each: -each.impact):
-            if missed := _missed_cache(scene.timeline, symptom):
+            if missed := _missed_cache(context.timeline, symptom):
                 cache, proof = missed
                 proven[loss] = SuspectedCause(
                     symptom, cache, Mechanism.CACHE_MISSES, (), proof
                 )
                 break
     # A release that bypasses a cache is no fault of the cache.
-    proven = {loss: each for loss, each in proven.items() if not release(scene, loss)}
+    proven = {loss: each for loss, each in proven.items() if not release(context, loss)}
     yield from proven.items()
     # The other users of the database suffer too.
     for (loss, suspect), other in product(proven.items(), calls):

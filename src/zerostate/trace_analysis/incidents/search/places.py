@@ -13,9 +13,9 @@ from zerostate.trace_analysis.incidents.measure.scales import TIME
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
+from zerostate.trace_analysis.incidents.search.context import SearchContext
 from zerostate.trace_analysis.incidents.search.origins import confined
 from zerostate.trace_analysis.incidents.search.releases import release
-from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.search.suspect import (
     PLACES,
     Mechanism,
@@ -53,32 +53,34 @@ class _Place(NamedTuple):
 
 
 @rule
-def affected_place(scene: Scene, loss: Loss, side: str) -> SuspectedCause | None:
+def affected_place(
+    context: SearchContext, loss: Loss, side: str
+) -> SuspectedCause | None:
     """Blame instances, hosts or zones of a service if only the requests there are affected.
 
     `side` selects the calling service (``origin``) or the called one (``callee``).
     """
-    timeline, core = scene.timeline, loss.core
+    timeline, core = context.timeline, loss.core
     found = _place_of(timeline, core, side)
     is_own_delay = side == "origin" and core.effect is Effect.SLOW
-    if not found and is_own_delay and (slowest := _slowest(scene, core)):
+    if not found and is_own_delay and (slowest := _slowest(context, core)):
         found = _place_of(timeline, slowest, side)
     return found and found._replace(symptom=core.main)
 
 
-def _slowest(scene: Scene, loss: Loss) -> Loss | None:
+def _slowest(context: SearchContext, loss: Loss) -> Loss | None:
     """Return a service's requests that slowed down far more than its least affected third.
 
     If the load of a whole fleet rises, every instance has abnormal requests, so the past
     cannot single one out. The result is None unless these requests have most of the loss.
     """
-    timeline, parts, ratios = scene.timeline, [], []
+    timeline, parts, ratios = context.timeline, [], []
     first_s, last_s = np.sort(loss.rows["request_start_s"])[[0, -1]]
     for code, series in enumerate(timeline.series):
         if (series.service, series.signal) == (loss.series.service, Signal.OWN):
             rows, usual = (
                 timeline.during(code, first_s, last_s),
-                scene.before(code, loss),
+                context.before(code, loss),
             )
             rows = rows[~(rows["is_background"] | rows["request_failed"])]
             if len(rows) and (usual_s := median(usual["request_time_s"])):
@@ -109,12 +111,12 @@ def _place_of(timeline: Timeline, loss: Loss, side: str) -> SuspectedCause | Non
 
 
 @rule
-def shared_places(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
+def shared_places(context: SearchContext) -> Iterator[tuple[Loss, SuspectedCause]]:
     """Blame hosts or a zone if several services are slow or failing there at the same time."""
-    timeline = scene.timeline
+    timeline = context.timeline
     remainder = [
         each
-        for each in scene.losses
+        for each in context.losses
         if each.effect is not Effect.SILENT and each.series.signal is not Signal.QUEUE
     ]
     sides = {
@@ -129,19 +131,19 @@ def shared_places(scene: Scene) -> Iterator[tuple[Loss, SuspectedCause]]:
             continue
         others = [each for each in remainder if each.coincides(leader)]
         found = (
-            _place(scene, mechanism, side, [s for e in others for s in own[e]])
+            _place(context, mechanism, side, [s for e in others for s in own[e]])
             for mechanism, own in sides.items()
             for side in own[leader]
         )
         places = list(filter(None, found))
-        if not places or release(scene, leader):
+        if not places or release(context, leader):
             continue
         best = max(places, key=lambda each: (len(each.losses), -len(each.values)))
         name = listed(best.values)
         for loss in best.losses:
             # A release is at fault if its predecessor was healthy there meanwhile.
             was_spared = _was_spared(timeline, loss, best, leader.start_s)
-            if not (was_spared and release(scene, loss)):
+            if not (was_spared and release(context, loss)):
                 remainder.remove(loss)
                 yield loss, SuspectedCause(loss.main, name, best.mechanism, best.values)
 
@@ -163,13 +165,13 @@ def _sides(timeline: Timeline, loss: Loss, field: str) -> Iterator[_Side]:
 
 
 def _place(
-    scene: Scene, field: Mechanism, leader: _Side, sides: Sequence[_Side]
+    context: SearchContext, field: Mechanism, leader: _Side, sides: Sequence[_Side]
 ) -> _Place | None:
     """Return the hosts or zones that `leader` shares with other affected services, or None.
 
     Two services must be affected only there, or the host's metrics must show saturation.
     """
-    timeline, meters = scene.timeline, scene.meters
+    timeline, meters = context.timeline, context.meters
 
     def values_of(side: _Side) -> Array:
         return field_of(timeline, field, side.loss.core.rows[side.name])

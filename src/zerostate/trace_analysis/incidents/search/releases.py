@@ -11,8 +11,8 @@ from zerostate.trace_analysis.incidents.impact.symptoms import (
     makes_more_calls,
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
+from zerostate.trace_analysis.incidents.search.context import SearchContext
 from zerostate.trace_analysis.incidents.search.origins import confined
-from zerostate.trace_analysis.incidents.search.scene import Scene
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -25,19 +25,19 @@ from zerostate.trace_analysis.reading.tables import conventions
 
 
 @rule
-def release(scene: Scene, loss: Loss) -> SuspectedCause | None:
+def release(context: SearchContext, loss: Loss) -> SuspectedCause | None:
     """Blame a new version if only its requests are affected, and no larger fault explains that."""
     core, service = loss.core, loss.series.service
     if any(
         each.series.service == service and core.is_far_milder(each.core)
-        for each in scene.concurrent(loss)
+        for each in context.concurrent(loss)
     ):
         return None
-    proof = confined(scene.timeline, core, "origin", "version")
+    proof = confined(context.timeline, core, "origin", "version")
     if not (proof and proof.is_new):
         return None
     if proof.is_against_past and not _starts_with_release(
-        scene.timeline, core, proof.values
+        context.timeline, core, proof.values
     ):
         return None
     return SuspectedCause(core.main, service, Mechanism.DEPLOYMENT, proof.values, proof)

@@ -10,7 +10,7 @@ from zerostate._base.redaction.secret_names import REDACTED
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
-from zerostate.trace_analysis.incidents.reasons.case import literal
+from zerostate.trace_analysis.incidents.reasons.context import literal
 from zerostate.trace_analysis.incidents.shared.facts import Fact
 from zerostate.trace_analysis.reading.identities import IDENTIFYING_KEYS
 

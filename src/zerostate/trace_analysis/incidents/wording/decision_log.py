@@ -27,8 +27,8 @@ from zerostate.trace_analysis.incidents.detector.silences import Gap
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.grouping.harm import Harm
+from zerostate.trace_analysis.incidents.holds.context import HoldContext
 from zerostate.trace_analysis.incidents.holds.limits import BoundedHold
-from zerostate.trace_analysis.incidents.holds.situation import Situation
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident, Severity
@@ -36,8 +36,8 @@ from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.tracks import Track
-from zerostate.trace_analysis.incidents.reasons.case import Case
-from zerostate.trace_analysis.incidents.search.scene import Scene
+from zerostate.trace_analysis.incidents.reasons.context import ReasonContext
+from zerostate.trace_analysis.incidents.search.context import SearchContext
 from zerostate.trace_analysis.incidents.search.suspect import SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import Consultation, Unmet
 from zerostate.trace_analysis.incidents.shared.facts import Fact
@@ -130,11 +130,11 @@ def _change_keys(value: object) -> Iterator[str]:
             yield value.key
         case Episode():
             yield from (*value.changes, *value.counted_changes)
-        case Symptom() | Situation():
+        case Symptom() | HoldContext():
             parts = [value.change]
         case SuspectedCause():
             parts = [value.symptom]
-        case Loss() | Harm() | FaultGroup() | Case():
+        case Loss() | Harm() | FaultGroup() | ReasonContext():
             parts = value.symptoms
         case Incident():
             parts = value.episodes
@@ -270,14 +270,14 @@ def _change(change: Change) -> _Description:
 
 
 @_description.register
-def _situation(situation: Situation) -> _Description:
-    change = _change(situation.change)
+def _situation(hold_context: HoldContext) -> _Description:
+    change = _change(hold_context.change)
     context = _with_figures(
         change.text,
-        now=situation.now_s,
-        earlier_changes=len(situation.earlier),
-        service_is_running=situation.signs.of_service,
-        environment_is_running=situation.signs.of_environment,
+        now=hold_context.now_s,
+        earlier_changes=len(hold_context.earlier),
+        service_is_running=hold_context.signs.of_service,
+        environment_is_running=hold_context.signs.of_environment,
     )
     return _Description(change.identity, context.text)
 
@@ -326,9 +326,9 @@ def _harm(harm: Harm) -> _Description:
 
 
 @_description.register
-def _scene(scene: Scene) -> _Description:
-    losses = _collection(scene.losses)
-    return _Description(losses.identity, f"losses={len(scene.losses)}")
+def _scene(search: SearchContext) -> _Description:
+    losses = _collection(search.losses)
+    return _Description(losses.identity, f"losses={len(search.losses)}")
 
 
 @_description.register
@@ -342,8 +342,8 @@ def _group(group: FaultGroup) -> _Description:
 
 
 @_description.register
-def _case(case: Case) -> _Description:
-    return _with_figures(_suspect(case.suspect).identity, symptom=case.main)
+def _case(evidence: ReasonContext) -> _Description:
+    return _with_figures(_suspect(evidence.suspect).identity, symptom=evidence.main)
 
 
 @_description.register

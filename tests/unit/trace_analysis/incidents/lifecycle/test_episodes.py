@@ -18,7 +18,7 @@ from zerostate.trace_analysis.incidents.episodes.without_spans import (
     episode_without_spans,
 )
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
-from zerostate.trace_analysis.incidents.lifecycle.remainders import unexplained
+from zerostate.trace_analysis.incidents.lifecycle.unexplained import unexplained
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.summaries import Summary
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track

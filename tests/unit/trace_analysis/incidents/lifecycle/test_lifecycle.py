@@ -315,7 +315,7 @@ def test_impact_that_grows_is_a_transition_once(first, later, kinds):
             for e in incident.changes
         ]
         episode = replace(incident.episodes[0], changes=[e.key for e in changes])
-        return [Incident([episode], changes, witnessed_s=at)]
+        return [Incident([episode], changes, other_telemetry_s=at)]
 
     lifecycle.play(20, found)
     assert lifecycle.kinds(key) == ["opened"]

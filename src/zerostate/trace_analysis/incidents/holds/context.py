@@ -56,7 +56,7 @@ class Signs(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Situation:
+class HoldContext:
     """A detected anomaly with its history, as far as they are known at `now_s`.
 
     Its properties read stored histograms, and so block.

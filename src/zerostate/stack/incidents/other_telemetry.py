@@ -9,7 +9,7 @@ from zerostate.stack.derived.sources import Sources
 from zerostate.stack.incidents.summariser import Summariser
 from zerostate.stack.store import LogQuery
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
-from zerostate.trace_analysis.incidents.holds.situation import Signs
+from zerostate.trace_analysis.incidents.holds.context import Signs
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import define
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -42,7 +42,7 @@ class _Delay(NamedTuple):
 
 
 @final
-class Witnesses:
+class OtherTelemetry:
     def __init__(self, sources: Sources, summariser: Summariser) -> None:
         self._sources, self._summariser = sources, summariser
         self._checked: dict[str, object] = {}

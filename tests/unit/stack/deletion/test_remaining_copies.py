@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from zerostate.stack.deletion.remainders import forwarding_exporters
+from zerostate.stack.deletion.remaining_copies import forwarding_exporters
 from zerostate.stack.pipelines.config.configuration import parse_configuration
 
 CONFIGURATION = """

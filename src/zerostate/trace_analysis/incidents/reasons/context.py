@@ -109,7 +109,7 @@ class LogPattern(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Case:
+class ReasonContext:
     """The affected requests of one fault, with the spans, logs and metrics that may show its reasons.
 
     Attributes:
@@ -213,7 +213,7 @@ class Case:
 
     def with_telemetry(
         self, spans: Mapping[int, Sequence[SpanDetail]], logs: Sequence[LogPattern]
-    ) -> "Case":
+    ) -> "ReasonContext":
         logs = [e for e in logs if not re.match(SDK_LOGGERS, e.scope)]
         return replace(self, spans=spans, logs=logs)
 

@@ -14,7 +14,7 @@ from zerostate.trace_analysis.reading.columns.spans import Array
 
 
 @final
-class Scene:
+class SearchContext:
     """The slow and failed requests of one environment, with the measurements and metrics around them.
 
     `losses` has the sets of affected requests, largest harm first. Rules read the `Loss.core`

@@ -196,7 +196,7 @@ def unexplained(
         ranges_s = [(e.start_s, e.end_s) for e in own if e.accounts_for(change)]
         if change.track.effect is Effect.LOGGING:
             ranges_s += _outages_of_callees(change, incidents, history)
-        yield from _remainders(change, sorted(ranges_s), history)
+        yield from _uncovered_parts(change, sorted(ranges_s), history)
 
 
 def _outages_of_callees(
@@ -226,7 +226,7 @@ def _outages_of_callees(
 
 
 @rule
-def _remainders(
+def _uncovered_parts(
     change: Change, covers: Sequence[tuple[float, float]], history: History
 ) -> Iterator[Change]:
     """Yield the substantial parts of an anomaly that lie outside the time ranges in `covers`."""

@@ -13,7 +13,7 @@ _REMEMBERED_S: Final = 3_600
 
 
 @final
-class Namesakes:
+class NameCollisions:
     """The Kubernetes namespaces of the services that have no ``service.namespace``."""
 
     def __init__(self) -> None:
