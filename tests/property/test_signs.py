@@ -5,10 +5,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kit.stack.mixed_senders import mixed_traces
+from kit.stack.plain_analysis import class_of
 from zerostate.stack.store.evaluation import TraceTree
-from zerostate.stack.store.evaluation.span_classes import SpanClasses, class_of
+from zerostate.stack.store.evaluation.span_classes import SpanClasses
 from zerostate.stack.store.evaluation.values import span_matches
-from zerostate.stack.store.model.index import traces_of
+from zerostate.stack.store.model.batches import traces_of
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Intrinsic
 from zerostate.trace_analysis.reading.named_spans import may_name_work

@@ -10,11 +10,12 @@ from typing import Final, final
 
 import pyarrow as pa
 
+from kit.stack.call_reference import edge_parts
 from kit.stack.plain_analysis import PlainAnalysis
 from kit.stack.plain_samples import PlainSamples
+from kit.stack.span_index import GenerationIndex
 from zerostate.stack.otlp import TraceBatch, decode_protobuf
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics, call_metrics
-from zerostate.stack.store.aggregates.call_reference import edge_parts
 from zerostate.stack.store.aggregates.span_metrics import (
     MetricsQuery,
     OperationMetrics,
@@ -34,7 +35,6 @@ from zerostate.stack.store.evaluation.matching import (
     newest_first,
 )
 from zerostate.stack.store.evaluation.values import first_label
-from zerostate.stack.store.model.index import GenerationIndex
 from zerostate.stack.store.model.outlines import (
     SpanLabels,
     SpanOutline,

@@ -7,9 +7,10 @@ from typing import Final, final
 
 import pyarrow as pa
 
+from kit.stack.plain_shapes import failed_traces_of
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.findings.population import population_of
-from zerostate.stack.store.aggregates.failure_shapes import failed_traces_of
+from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.capabilities.analysis import (
     FailedTraces,
     Fields,
@@ -25,9 +26,16 @@ from zerostate.stack.store.context.result_memory import TooManySpansError
 from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.evaluation import TraceTree, values
 from zerostate.stack.store.evaluation.matching import all_of
-from zerostate.stack.store.evaluation.span_classes import SpanClasses, class_of, notable
+from zerostate.stack.store.evaluation.span_classes import (
+    SpanClass,
+    SpanClasses,
+    feature_conditions,
+    notable,
+    value_fields,
+)
+from zerostate.stack.store.evaluation.values import first_label, span_matches
 from zerostate.stack.store.evaluation.values import numbers as numeric
-from zerostate.stack.store.model.records import Trace
+from zerostate.stack.store.model.records import StoredSpan, Trace
 from zerostate.stack.store.model.summaries import trace_title
 from zerostate.stack.traceql.syntax import (
     Expression,
@@ -39,6 +47,15 @@ from zerostate.trace_analysis.labels.trace_title import Title
 
 _MAX_FAILED_SPANS: Final = 10_000
 _MAX_SAMPLED_SPANS: Final = 100_000
+
+
+def class_of(row: StoredSpan) -> SpanClass:
+    tree = TraceTree(Trace(row.span.trace_id, (row,)))
+    return (
+        row.span.kind if row.span.kind in tuple(SpanKind) else 0,
+        *(span_matches(each, row, tree) for each in feature_conditions()),
+        *(first_label(values(each, row, tree)) for each in value_fields()),
+    )
 
 
 @final

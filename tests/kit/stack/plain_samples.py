@@ -10,7 +10,6 @@ import pyarrow as pa
 
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import SpanRange
-from zerostate.stack.store.capabilities.span_samples import sample_order
 from zerostate.stack.store.capabilities.window_sample import (
     KEY_COLUMNS,
     LOOKBACK_NS,
@@ -80,7 +79,7 @@ class PlainSamples:
 
     async def matches(self, spans: SpanRange, limit: int) -> list[tuple[bytes, bytes]]:
         ids = ((row.span.trace_id, row.span.span_id) for row in await self._find(spans))
-        return sorted(ids, key=sample_order)[:limit]
+        return sorted(ids, key=lambda each: (each[0][-2:], *each))[:limit]
 
     async def of_traces(self, trace_ids: Sequence[bytes]) -> Spans:
         traces = [await self._reader.trace(key) for key in trace_ids]

@@ -22,7 +22,7 @@ with _hint_if_missing():
     from zerostate.stack.store.contract import Writer as Writer
     from zerostate.stack.store.factory import Store as Store
     from zerostate.stack.store.factory import open_store as open_store
-    from zerostate.stack.store.model.index import traces_of as traces_of
+    from zerostate.stack.store.model.batches import traces_of as traces_of
     from zerostate.stack.store.model.logs import LogPage as LogPage
     from zerostate.stack.store.model.logs import LogQuery as LogQuery
     from zerostate.stack.store.model.logs import LogReader as LogReader

@@ -205,7 +205,7 @@ class Reader(Protocol):
         """Return aggregated metrics for calls between services, sorted.
 
         There is one entry per time step, client, server and connection type;
-        `call_reference` defines the calls. The two spans of a call must start within an
+        The tests' `call_reference` defines the calls. The two spans of a call must start within an
         hour of each other. If they are stored far apart, the call MAY be missed when the
         parent has another callee, or when it is a frequent operation that otherwise
         calls no service.

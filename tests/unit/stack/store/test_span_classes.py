@@ -2,11 +2,12 @@
 
 import pytest
 
+from kit.stack.plain_analysis import class_of
 from kit.stack.recording import Recording, http
 from zerostate.stack.store.evaluation import TraceTree, span_classes
-from zerostate.stack.store.evaluation.span_classes import SpanClasses, class_of
+from zerostate.stack.store.evaluation.span_classes import SpanClasses
 from zerostate.stack.store.evaluation.values import span_matches
-from zerostate.stack.store.model.index import traces_of
+from zerostate.stack.store.model.batches import traces_of
 from zerostate.trace_analysis.reading.signs import Sign
 
 _SIGN = Sign.IMPLIED_FAILURE

@@ -1,6 +1,6 @@
 """Service graph metrics: calls between services, aggregated per edge.
 
-Each backend pairs spans and aggregates them into `EdgePart` rows; `call_reference`
+Each backend pairs spans and aggregates them into `EdgePart` rows; the tests' `call_reference`
 defines how. `call_metrics` turns these into edges.
 """
 

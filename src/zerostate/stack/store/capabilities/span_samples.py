@@ -36,7 +36,3 @@ class SpanSamples(Protocol):
 
     async def of_traces(self, trace_ids: Sequence[bytes]) -> Spans:
         """Return all spans of the traces."""
-
-
-def sample_order(ids: tuple[bytes, bytes]) -> tuple[bytes, ...]:
-    return ids[0][-2:], *ids

@@ -1,4 +1,4 @@
-"""Service graph edges, paired and aggregated by ClickHouse; see `call_reference`.
+"""Service graph edges, paired and aggregated by ClickHouse; see the tests' `call_reference`.
 
 For each function that is applied to a column of a subquery, ClickHouse's analyser hashes
 the entire subquery. The outer queries therefore compute in lambdas, whose arguments do

@@ -7,9 +7,7 @@ from typing import Final, NamedTuple, TypeAlias, cast
 
 from zerostate._base.caches import memoise
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store.evaluation.structure import TraceTree
-from zerostate.stack.store.evaluation.values import first_label, span_matches, values
-from zerostate.stack.store.model.records import Label, StoredSpan, Trace
+from zerostate.stack.store.model.records import Label
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -91,15 +89,6 @@ def feature_conditions() -> tuple[Expression, ...]:
 @cache
 def value_fields() -> tuple[Attribute | Field, ...]:
     return tuple(fields_in(condition_of(has_any(*VALUE_KEYS))))
-
-
-def class_of(row: StoredSpan) -> SpanClass:
-    tree = TraceTree(Trace(row.span.trace_id, (row,)))
-    return (
-        row.span.kind if row.span.kind in tuple(SpanKind) else 0,
-        *(span_matches(each, row, tree) for each in feature_conditions()),
-        *(first_label(values(each, row, tree)) for each in value_fields()),
-    )
 
 
 @memoise(_CACHE_BYTES)

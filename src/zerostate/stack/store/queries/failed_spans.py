@@ -1,4 +1,4 @@
-"""The SQL equivalent of `failure_shapes.failed_traces_of`, for DuckDB and ClickHouse."""
+"""The `failure_shapes` of traces in SQL, for DuckDB and ClickHouse."""
 
 import re
 from collections.abc import Callable

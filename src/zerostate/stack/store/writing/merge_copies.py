@@ -16,8 +16,8 @@ from zerostate.stack.otlp.column_decoder import decode_requests
 from zerostate.stack.otlp.columns import Columns, Spans
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.span_selection import request_of
+from zerostate.stack.store.model.batches import traces_of
 from zerostate.stack.store.model.dedup import correction_ns, deduplicate
-from zerostate.stack.store.model.index import traces_of
 from zerostate.stack.store.model.records import StoredSpan
 from zerostate.units import NS_PER_US
 

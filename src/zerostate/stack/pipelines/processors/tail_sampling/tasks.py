@@ -6,7 +6,7 @@ from typing import Final
 from zerostate.errors import OtlpDecodeError, QueryError
 from zerostate.stack.otlp import decode_protobuf
 from zerostate.stack.store import Trace
-from zerostate.stack.store.model.index import traces_of
+from zerostate.stack.store.model.batches import traces_of
 
 _VERIFIED: Final = frozenset(("receipt_verified", "payment_verified"))
 """Names of the verification results in `zerostate.verification`."""

@@ -1,4 +1,4 @@
-"""Vectorised pairing of the spans at both ends of a call; see `call_reference`."""
+"""Vectorised pairing of the spans at both ends of a call; see the tests' `call_reference`."""
 
 from collections.abc import Sequence
 from typing import Final, TypeAlias

@@ -1,20 +1,14 @@
 """In-memory index of the spans in one generation."""
 
-from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from zerostate.stack.otlp import (
-    Resource,
     ResourceSpans,
-    Scope,
-    TraceBatch,
-    service_name,
 )
+from zerostate.stack.store.model.batches import stored_spans
 from zerostate.stack.store.model.records import (
     Operation,
-    SpanOrigin,
     StoredSpan,
-    Trace,
     TraceLink,
 )
 
@@ -39,7 +33,7 @@ class GenerationIndex:
     links: dict[bytes, set[TraceLink]] = field(default_factory=dict)
 
     def add(self, resource_spans: tuple[ResourceSpans, ...]) -> None:
-        for row in _rows(resource_spans):
+        for row in stored_spans(resource_spans):
             self._add_row(row)
 
     def _add_row(self, row: StoredSpan) -> None:
@@ -70,30 +64,3 @@ class GenerationIndex:
             self.links.setdefault(link.trace_id, set()).add(
                 TraceLink("in", span.trace_id, span.span_id, link.span_id)
             )
-
-
-def traces_of(batch: TraceBatch) -> tuple[Trace, ...]:
-    """Group the spans of a batch into traces, in order of first appearance.
-
-    Spans stay in batch order and are not deduplicated.
-    """
-    index = GenerationIndex()
-    index.add(batch.resource_spans)
-    return tuple(Trace(key, tuple(entry.rows)) for key, entry in index.traces.items())
-
-
-def _rows(resource_spans: tuple[ResourceSpans, ...]) -> Iterator[StoredSpan]:
-    for resource_group in resource_spans:
-        resource: Resource = resource_group.resource
-        service = service_name(resource)
-        for scope_group in resource_group.scope_spans:
-            scope: Scope = scope_group.scope
-            origin = SpanOrigin(
-                resource,
-                scope,
-                resource_group.schema_url,
-                scope_group.schema_url,
-                service,
-            )
-            for span in scope_group.spans:
-                yield StoredSpan(span, origin)
