@@ -32,7 +32,7 @@ from zerostate.node.task.availability import BUSY_STALL_S
 from zerostate.node.task.executor_selection import WANTED
 from zerostate.node.task.queue import MAX_SEARCHING
 from zerostate.node.tracing import NodeTracer
-from zerostate.p2p.types import REGISTERED_TYPES, TASK_SPANS
+from zerostate.p2p.types import REGISTERED_TYPES, TASK_CANCEL, TASK_SPANS
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry import TraceCarrier
 
@@ -199,7 +199,7 @@ async def job_scenario(world):
     with trio.fail_after(10):
         await until(
             lambda: any(
-                span.attributes.get(attr.MESSAGE_TYPE) == "task_cancel"
+                span.attributes.get(attr.MESSAGE_TYPE) == TASK_CANCEL
                 for span in world.recorders["requester"].spans
             )
         )

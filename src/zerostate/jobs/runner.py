@@ -208,6 +208,7 @@ class JobRunner:
         check_cost: The part of the attempts' price that paid for checks.
         undecided_reason: The reason of the last undecided check.
         unchecked_reasons: Why no result of an executor has been checked; empty if one has.
+        warning: The node's last warning about a task.
         mismatches: Number of results that failed a spot check, by executor.
         unreproduced: Number of failures and prices that were not reproduced, by executor.
         reasons: Why each executor was last counted in one of those two.
@@ -330,6 +331,7 @@ class JobRunner:
             self._budget.cost += attempt.price
         label = str(part.params.get("label", ""))
         self.moves.extend((label, move) for move in moves_of(attempt.report))
+        self.warning = str(attempt.report.get("warning", self.warning))
         for executor, reason in unreproduced_of(attempt.report):
             self.unreproduced[executor] += 1
             self.reasons[executor] = reason

@@ -12,13 +12,20 @@ from zerostate.ids import MessageId, PeerId
 from zerostate.semconv.message_types import TRACED_TYPES
 from zerostate.telemetry.propagation import TraceCarrier
 
+GUILD_ANNOUNCE: Final = "guild_announce"
 GUILD_DISSOLVE: Final = "guild_dissolve"
 GUILD_JOIN: Final = "guild_join"
 GUILD_LEAVE: Final = "guild_leave"
+GUILD_UPDATE: Final = "guild_update"
 GUILD_HEARTBEAT: Final = "guild_heartbeat"
+TASK_OFFER: Final = "task_offer"
+TASK_BID: Final = "task_bid"
 TASK_REQUEST: Final = "task_request"
+TASK_ACCEPT: Final = "task_accept"
 TASK_RESULT: Final = "task_result"
 TASK_SPANS: Final = "task_spans"
+TASK_CANCEL: Final = "task_cancel"
+RECEIPT_WITNESS: Final = "receipt_witness"
 CHANNEL_OPEN: Final = "channel_open"
 PAYMENT_UPDATE: Final = "payment_update"
 CHANNEL_FUNDED: Final = "channel_funded"

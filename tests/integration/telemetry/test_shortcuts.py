@@ -101,7 +101,8 @@ from opentelemetry.sdk.trace import SpanProcessor
 from zerostate.telemetry import sampling
 from zerostate.telemetry.export.ledger import SpanLedger
 from zerostate.telemetry.provider import DelegatingTracerProvider
-from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.limits import SpanLimits
 
 class Spans(list):
     put = list.append

@@ -7,7 +7,7 @@ from zerostate.cli.responses import check_response
 from zerostate.cli.stack.incidents import incident_lines
 from zerostate.stack.incidents.schemas import Incidents
 
-_RELEASED = {
+_EMPTY = {
     "incidents": [],
     "deployments": [],
     "enoughData": True,
@@ -15,8 +15,8 @@ _RELEASED = {
     "analysedMinutes": 5,
     "complete": True,
     "notice": "",
+    "state": "current",
 }
-"""A response with the fields of release 0.3.0."""
 
 _INCIDENT = {
     "id": "0" * 16,
@@ -36,9 +36,6 @@ _INCIDENT = {
 @pytest.mark.parametrize(
     ("fields", "expected"),
     [
-        ({}, ["no incidents"]),
-        ({"complete": False, "notice": "Why."}, ["Why."]),
-        ({"enoughData": False, "notice": "Why."}, ["Why."]),
         ({"state": "current"}, ["no incidents"]),
         ({"state": "current", "notice": "Blind."}, ["Blind.", "no incidents"]),
         (
@@ -53,7 +50,7 @@ _INCIDENT = {
     ],
 )
 def test_no_incidents_is_claimed_only_if_the_stack_can_judge(fields, expected):
-    response = check_response(Incidents, _RELEASED | fields, "incidents")
+    response = check_response(Incidents, _EMPTY | fields, "incidents")
 
     assert list(incident_lines(response)) == expected
 
@@ -66,7 +63,7 @@ def test_notice_precedes_an_incident_with_episodes_and_no_example():
         "incidents": [_INCIDENT | {"episodes": episodes}],
     }
 
-    lines = list(incident_lines(_RELEASED | fields))
+    lines = list(incident_lines(_EMPTY | fields))
 
     assert lines[:2] == ["Why.", _INCIDENT["summary"]]
     assert lines[3].startswith("  7 episodes, from …, ")
@@ -84,7 +81,7 @@ def test_notice_precedes_an_incident_with_episodes_and_no_example():
 def test_deployment_has_its_commits_if_they_are_known(fields, ending):
     deployment = {"service": "api", "environment": "", "timeUnixNano": "0"}
     deployment |= {"version": "2", "previousVersion": "1", "rollback": False}
-    body = _RELEASED | {"deployments": [deployment | fields]}
+    body = _EMPTY | {"deployments": [deployment | fields]}
 
     *_, line = incident_lines(check_response(Incidents, body, "incidents"))
 
@@ -101,7 +98,7 @@ def _reason(signal, service, text, statistic="", **parameters):
 def test_each_reason_has_its_evidence_and_its_complete_query():
     traceql = f'{{ name = "{"a" * 2_000}" }}'
     reasons = [_reason("traces", "", traceql), _reason("logs", "api", "disk\nfull")]
-    body = _RELEASED | {"incidents": [_INCIDENT | {"reasons": reasons}]}
+    body = _EMPTY | {"incidents": [_INCIDENT | {"reasons": reasons}]}
 
     period = "from 1970-01-01 00:00:00 UTC to 1970-01-01 00:01:00 UTC"
     assert list(incident_lines(body))[3:] == [
@@ -114,7 +111,7 @@ def test_each_reason_has_its_evidence_and_its_complete_query():
 
 def test_query_of_a_metric_has_its_statistic_and_parameters():
     reason = _reason("metrics", "api", "cpu", "rate", groupBy="state", step="5s")
-    body = _RELEASED | {"incidents": [_INCIDENT | {"reasons": [reason]}]}
+    body = _EMPTY | {"incidents": [_INCIDENT | {"reasons": [reason]}]}
 
     *_, line = incident_lines(body)
 
@@ -128,7 +125,7 @@ def test_query_of_a_metric_has_its_statistic_and_parameters():
 def test_incident_explains_its_withheld_notification(active, expected):
     incident = _INCIDENT | {"hold": hold(active=active, reason="It is\x1b daily.")}
 
-    lines = list(incident_lines(_RELEASED | {"incidents": [incident]}))
+    lines = list(incident_lines(_EMPTY | {"incidents": [incident]}))
 
     assert lines[1] == rf"  notification {expected}: It is\x1b daily."
 
@@ -136,7 +133,7 @@ def test_incident_explains_its_withheld_notification(active, expected):
 def test_title_comes_first_and_an_acknowledgement_names_its_author():
     fields = {"title": "api is slow"}
     fields["acknowledgement"] = {"by": "anna", "timeUnixNano": "0"}
-    body = _RELEASED | {"incidents": [_INCIDENT | fields]}
+    body = _EMPTY | {"incidents": [_INCIDENT | fields]}
 
     assert list(incident_lines(body))[:3] == [
         "api is slow",

@@ -265,12 +265,12 @@ def test_program_receives_the_name_of_its_input(node):
 
 def test_warning_of_the_node_is_printed_once(node, capsys):
     submit = node._submit
-    node._submit = lambda *arguments: {**submit(*arguments), "warning": "old seed"}
+    node._submit = lambda *arguments: {**submit(*arguments), "warning": "low balance"}
     write("in/a", "a")
     write("in/b", "b")
 
     assert run("in") == 0
-    assert capsys.readouterr().err.count("warning: old seed") == 1
+    assert capsys.readouterr().err.count("warning: low balance") == 1
 
 
 def test_summary_names_an_executor_whose_failures_were_not_reproduced(node, capsys):

@@ -67,6 +67,8 @@ class Request:
 
     def lines(self, response: Response) -> Iterator[Line]:
         yield from all_lines(response) if self.details else short_lines(response)
+        if warning := response.get("warning"):
+            yield one_line(f"warning: {warning}"), False
 
 
 def submit(

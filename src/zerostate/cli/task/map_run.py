@@ -118,6 +118,8 @@ def run_map(
         print_text(job.lines(len(inputs), output_dir, names, elapsed_s))
     print_notes(_hidden_input_notes(hidden))
     asyncio.run(warnings.refresh())
+    if runner.warning:
+        print_notes([one_line(f"warning: {runner.warning}")])
     if error is not None:
         print_notes(failure_lines(error))
     if job.completed == len(inputs):

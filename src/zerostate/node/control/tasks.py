@@ -240,10 +240,7 @@ class TaskCommands:
                 f"{task_id} did not finish within {wait_s:g} s and is still running"
             )
         result = result_or_raise(task)
-        warnings = filter(
-            None, (result.get("warning"), *self._layers.account.warnings())
-        )
-        warning = "; ".join(map(str, warnings))
+        warning = "; ".join(self._layers.account.warnings())
         return {**result, "warning": warning} if warning else result
 
     async def resume(self, task_id: TaskId, pending: PendingTask) -> bool:

@@ -7,6 +7,7 @@ from kit.stack.client import AppClient
 from kit.stack.spans import batch, of_service, span, span_id, trace_id
 from kit.stack.temp_store import open_store, query_client
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.store.forwarding import ForwardingReader
 from zerostate.stack.store.model.records import TracePage
 
 _PARAMETERS = {
@@ -88,11 +89,11 @@ def test_malformed_page_token_is_rejected(client, token):
 
 
 def test_timed_out_search_is_marked_partial(store):
-    class _Slow:
+    class _Slow(ForwardingReader):
         async def find_page(self, query):
             return TracePage(await store.reader.find_traces(query), is_partial=True)
 
-    client = AppClient(Starlette(routes=query_routes(_Slow())))
+    client = AppClient(Starlette(routes=query_routes(_Slow(store.reader))))
 
     summaries = client.get("/api/v3/trace-summaries", params=_PARAMETERS).json()
     legacy = client.get("/api/traces", params={"service": "a"}).json()

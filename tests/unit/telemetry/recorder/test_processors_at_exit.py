@@ -15,7 +15,8 @@ import sys, threading
 from opentelemetry.sdk.trace import SpanProcessor
 from opentelemetry.sdk.trace.export import *
 from zerostate.telemetry.export.ledger import SpanLedger
-from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sampling import AlwaysOn
 
 class Exporter(SpanExporter):

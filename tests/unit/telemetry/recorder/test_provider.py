@@ -102,8 +102,9 @@ for name, path in (("zerostate", root), ("zerostate.telemetry", root + "/telemet
     sys.modules[name] = types.ModuleType(name)
     sys.modules[name].__path__ = [path]
 from zerostate.telemetry.export.ledger import SpanLedger
-from zerostate.telemetry.recorder import RecorderProvider, SpanLimits
+from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.recorder.encode import SpanEncoder
+from zerostate.telemetry.recorder.limits import SpanLimits
 from zerostate.telemetry.sampling import AlwaysOn, ParentBased
 spans = []
 class Sink:

@@ -270,7 +270,7 @@ def _change(change: Change) -> _Description:
 
 
 @_description.register
-def _situation(hold_context: HoldContext) -> _Description:
+def _hold_context(hold_context: HoldContext) -> _Description:
     change = _change(hold_context.change)
     context = _with_figures(
         change.text,
