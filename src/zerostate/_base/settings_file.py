@@ -4,7 +4,6 @@ import json
 import re
 import tomllib
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from difflib import get_close_matches
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar, get_args
@@ -20,12 +19,8 @@ if TYPE_CHECKING:
 
 MAX_SETTINGS_BYTES: Final = 1 << 20
 
-_STRING: Final = r'"[^"\\\r\n]*(?:\\.[^"\\\r\n]*)*"?'
-_COMMENT: Final = re.compile(
-    rf"{_STRING}|//[^\r\n]*|/\*.*?(?:(?P<end>\*/)|\Z)", re.DOTALL
-)
-_TRAILING_COMMA: Final = re.compile(rf"{_STRING}|[\[{{,]\s*,|,(?=\s*[\]}}])", re.DOTALL)
-_TOML_POSITION: Final = re.compile(r"at line (\d+), column (\d+)")
+_JSON_ERROR: Final = re.compile(r"Parse error at offset (\d+): (.*?)\.?$")
+_POSITION: Final = re.compile(r"at line (\d+), column (\d+)")
 _THOUSANDS: Final = re.compile(r"""\b(\w++)["']?\s*[:=]\s*["']?([1-9]\d{0,2})\.000\b""")
 
 _Model = TypeVar("_Model", bound="BaseModel")
@@ -76,7 +71,7 @@ def read_text(path: Path, *, max_bytes: int = MAX_SETTINGS_BYTES) -> str:
     """Return the text of a file, without its byte-order mark.
 
     Raises:
-        ConfigError: The file is unreadable, larger than `max_bytes`, or not UTF-8.
+        ConfigError: The file is unreadable, larger than `max_bytes`, or not Unicode.
     """
     return decode_text(read_bytes(path, max_bytes), path)
 
@@ -107,15 +102,9 @@ def parse_settings(data: bytes, path: Path) -> dict[str, object]:
     is_toml = path.suffix.lower() == ".toml"
     try:
         settings = _parse_toml(text) if is_toml else _parse_json(text)
-    except json.JSONDecodeError as exc:
-        # Some causes end in "at", before the position.
-        position = f"(at line {exc.lineno}, column {exc.colno})"
-        cause = f"{exc.msg.removesuffix(' at')} {position}"
-        cause += _invisible_at(text, exc.lineno, exc.colno)
-        raise ConfigError(f"{path}: not JSON: {cause}") from exc
     except (RecursionError, ValueError) as exc:
         language = "TOML" if is_toml else "JSON"
-        at = _TOML_POSITION.search(str(exc))
+        at = _POSITION.search(str(exc))
         note = _invisible_at(text, int(at[1]), int(at[2])) if at else ""
         raise ConfigError(f"{path}: not {language}: {exc}{note}") from exc
     if not isinstance(settings, dict):
@@ -149,26 +138,18 @@ def _check_keys(settings: dict[str, object], text: str, path: Path) -> None:
 
 
 def decode_text(data: bytes, path: Path) -> str:
-    """Decode UTF-8, or UTF-16 with a byte-order mark, as PowerShell's ``>`` writes it.
+    """Decode UTF-8, UTF-16 as PowerShell's ``>`` writes it, or UTF-32.
 
     Raises:
-        ConfigError: `data` is neither; reports the path and position.
+        ConfigError: `data` is none of these; reports the path and line.
     """
-    if data.startswith((b"\xff\xfe", b"\xfe\xff")) and data[2:4] != b"\0\0":
-        with suppress(UnicodeDecodeError):
-            return data.decode("utf-16")
-    # A settings file begins with an ASCII character or a byte-order mark.
-    if data.startswith((b"\xff\xfe", b"\xfe\xff")) or b"\0" in data[:2]:
-        encoding = "UTF-32" if b"\0\0" in data[:4] else "UTF-16"
-        raise ConfigError(f"{path}: is in {encoding}; save it as UTF-8")
     try:
-        return data.decode("utf-8-sig")
+        return data.decode(json.detect_encoding(data))
     except UnicodeDecodeError as exc:
-        before = exc.object[: exc.start].decode().split("\n")
-        position = f"(at line {len(before)}, column {len(before[-1]) + 1})"
-        byte = exc.object[exc.start]
+        line = exc.object.count(b"\n", 0, exc.start) + 1
         raise ConfigError(
-            f"{path}: not UTF-8: byte 0x{byte:02x} {position}; save it as UTF-8"
+            f"{path}: not {exc.encoding.upper()}: byte 0x{exc.object[exc.start]:02x}"
+            f" (at line {line}); save it as UTF-8"
         ) from exc
 
 
@@ -211,15 +192,15 @@ def _parse_toml(text: str) -> object:
 
 
 def _parse_json(text: str) -> object:
-    # Comments are replaced with spaces, so that error positions stay correct.
-    without_comments = _COMMENT.sub(_blank_comment, text)
-    return json.loads(_TRAILING_COMMA.sub(_blank_comma, without_comments))
+    """Parse JSON with comments; errors give their position as those of `tomllib` do."""
+    import rapidjson  # noqa: PLC0415  # not a dependency of the telemetry library
 
-
-def _blank_comment(match: re.Match[str]) -> str:
-    is_comment = match[0].startswith("//") or match["end"] is not None
-    return re.sub(r"[^\r\n]", " ", match[0]) if is_comment else match[0]
-
-
-def _blank_comma(match: re.Match[str]) -> str:
-    return " " if match[0] == "," else match[0]
+    mode = rapidjson.PM_COMMENTS | rapidjson.PM_TRAILING_COMMAS
+    try:
+        return rapidjson.loads(text, parse_mode=mode)
+    except ValueError as exc:
+        if (error := _JSON_ERROR.match(str(exc))) is None:
+            raise
+        lines = text.encode()[: int(error[1])].decode(errors="ignore").split("\n")
+        position = f"at line {len(lines)}, column {len(lines[-1]) + 1}"
+        raise ValueError(f"{error[2]} ({position})") from exc

@@ -60,26 +60,27 @@ def test_toml_date_becomes_string():
     [
         (
             b'{"a": 1,\n "b" 2}',
-            "not JSON: Expecting ':' delimiter (at line 2, column 6",
+            "not JSON: Missing a colon after a name of object member (at line 2, column 6",
         ),
         (
-            b'/* a\n b */ {\n// c\n  "a": /* d */ x}',
-            "not JSON: Expecting value (at line 4, column 16)",
+            '/* a\n b */ {\n// c\n  "é": /* d */ x}'.encode(),
+            "not JSON: Invalid value (at line 4, column 16)",
         ),
-        (b'{"a": "\x01"}', "Invalid control character (at line 1, column 8)"),
-        (b'{"a": 1 /* b}', "Expecting ',' delimiter (at line 1, column 9)"),
+        (
+            rb'{"a": "C:\data"}',
+            "Invalid escape character in string (at line 1, column 10)",
+        ),
+        (b'{"a": 1 /* b}', "(at line 1, column 14)"),
         (b"{,}", "(at line 1, column 2)"),
-        (b'{"a": [1,,]}', "not JSON: Expecting value (at line 1, column 10)"),
-        (b"", "not JSON: Expecting value (at line 1, column 1)"),
+        (b'{"a": [1,,]}', "not JSON: Invalid value (at line 1, column 10)"),
+        (b"", "not JSON: The document is empty (at line 1, column 1)"),
         (b"[" * 100_000, "not JSON: "),
         (b"[1]", "not a JSON object"),
         (
             '{"é": 1,\n"é'.encode() + b'\xe9"}',
-            "not UTF-8: byte 0xe9 (at line 2, column 3); save it as UTF-8",
+            "not UTF-8: byte 0xe9 (at line 2); save it as UTF-8",
         ),
-        ("\ufeff{}".encode("utf-16-le")[:-1], "is in UTF-16; save it as UTF-8"),
-        ("{}".encode("utf-16-le"), "is in UTF-16; save it as UTF-8"),
-        ("{}".encode("utf-32"), "is in UTF-32; save it as UTF-8"),
+        ("\ufeff{}".encode("utf-16-le")[:-1], "not UTF-16-LE: byte 0x7d (at line 1)"),
     ],
     ids=lambda value: value[:40] if isinstance(value, str) else "",
 )
@@ -140,8 +141,8 @@ def test_integer_setting_with_a_thousands_point_is_rejected(tmp_path, value):
     assert read_model(_Limits, path, max_bytes=100) == _Limits(deposit=5000, ratio=1)
 
 
-@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
-def test_utf16_with_byte_order_mark_is_read(encoding):
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le"])
+def test_wide_encoding_with_byte_order_mark_is_read(encoding):
     data = '\ufeffname = "é"\r\n'.encode(encoding)
 
     assert parse_settings(data, Path("a.toml")) == {"name": "é"}

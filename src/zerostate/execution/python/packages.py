@@ -1,7 +1,7 @@
 """A script's declared dependencies, and their installation with pip."""
 
-import codecs
 import importlib.machinery
+import json
 import logging
 import os
 import re
@@ -278,8 +278,7 @@ def inline_dependencies(name: str, source: bytes) -> tuple[str, ...] | None:
 
 def _decode(data: bytes) -> str:
     # Windows PowerShell saves the output of `pip freeze` as UTF-16.
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
+    return data.decode(json.detect_encoding(data), "replace")
 
 
 def _file_state(path: Path, visited: set[str]) -> Iterator[object]:
