@@ -50,7 +50,9 @@ _LOCAL_TIMES: Final = (
     "times without a time zone were read as local time; set TZ to choose another"
 )
 _NO_TIMES: Final = "lines before the first timestamp have the time of the import"
-_NOT_UTF_8: Final = "lines that are not UTF-8 were read as Windows-1252"
+_NOT_UTF_8: Final = (
+    "bytes that are not UTF-8 were replaced with U+FFFD; convert the file to keep them"
+)
 
 
 def has_log_lines(head: bytes) -> bool:
@@ -99,8 +101,7 @@ class _Batch:
         self.size_chars = 0
 
     def add(self, line: str) -> None:
-        if encodable(line) != line:
-            line = line.encode(errors="surrogateescape").decode("cp1252", "replace")
+        if "\N{REPLACEMENT CHARACTER}" in line:
             self._notes[_NOT_UTF_8] = None
         prefix, body, fields = _split(line)
         self._read_time(fields, prefix)
@@ -192,8 +193,7 @@ def _split(line: str) -> tuple[str, str, dict[str, object]]:
 def _text_of(stream: IO[bytes]) -> IO[str]:
     buffered = io.BufferedReader(stream)  # type: ignore[type-var]  # it has `readinto`
     encoding = json.detect_encoding(buffered.peek(4)[:4])
-    errors = "surrogateescape" if encoding.startswith("utf-8") else "replace"
-    return io.TextIOWrapper(buffered, encoding, errors)
+    return io.TextIOWrapper(buffered, encoding, "replace")
 
 
 def _lines(text: IO[str], max_chars: int) -> Iterator[str]:

@@ -49,14 +49,13 @@ def notes(content):
         "\n\n" + TEXT.replace("\n", "\r\n\r\n"),
         TEXT.encode("utf-8-sig"),
         TEXT.encode("utf-16"),
-        TEXT.encode("cp1252"),
         gzip.compress(TEXT.encode()),
         json.dumps(RECORDS),
         json.dumps(RECORDS, indent=2),
         "\n".join(json.dumps(each, indent=2) for each in RECORDS),
         "".join(f"web-1  | {line}\n" for line in LINES),
     ],
-    ids=range(11),
+    ids=range(10),
 )
 def test_each_record_keeps_its_fields_and_time(content):
     found = records(content)
@@ -130,9 +129,17 @@ def test_lines_with_only_a_message_are_log_records():
     assert [each.body.string_value for each in records("\n".join(lines))] == lines
 
 
+def test_invalid_bytes_are_replaced_and_noted():
+    content = '{"level": "info", "msg": "café"}'.encode("cp1252")
+
+    [record] = records(content)
+
+    assert json.loads(record.body.string_value)["msg"] == "caf\ufffd"
+    assert "not UTF-8" in notes(content)
+
+
 def test_assumptions_are_noted():
     assert notes(TEXT) == ""
-    assert "Windows-1252" in notes(TEXT.encode("cp1252"))
     assert "local time" in notes('{"level": "info", "time": "2027-01-01 12:00:00"}')
     assert "'01/02/2027 12:00'" in notes(
         '{"level": "info", "time": "01/02/2027 12:00"}'
