@@ -187,7 +187,7 @@ def test_accepted_incident_ends_is_audited_and_stays_accepted(tmp_path, capsys):
         ongoing, ended = incidents_at(url)
         assert (causes_of([ongoing]), ongoing["status"]) == ([DATABASE], "ongoing")
         assert stack.get("/healthz")["ongoingIncidents"] == 1
-        assert "\nzerostate_ongoing_incidents 1\n" in httpx.get(f"{url}/metrics").text
+        assert "\nzerostate_ongoing_incidents 1.0\n" in httpx.get(f"{url}/metrics").text
 
         now_s = int(time.time())
         view = {
@@ -275,7 +275,7 @@ def test_failing_evaluator_degrades_health_and_claims_nothing(tmp_path, capsys):
         == health["incidentEvaluator"]["rounds"]
         > 0
     )
-    assert "\nzerostate_incident_evaluator_failures_total 0\n" not in metrics
+    assert "\nzerostate_incident_evaluator_failures_total 0.0\n" not in metrics
     assert "\nzerostate_incident_evaluator_failures_total " in metrics
 
 

@@ -103,9 +103,9 @@ def test_replicas_report_span_metrics_once(server, tmp_path):
         for stack in (first, second):
             assert _send(client, stack, 1, start_ms).status_code == 200
 
-        assert (counts(first), counts(second)) == (["1"], [])
+        assert (counts(first), counts(second)) == (["1.0"], [])
         first.end()
-        assert counts(second) == ["1"]
+        assert counts(second) == ["1.0"]
 
 
 @pytest.mark.slow

@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator
 
+from prometheus_client import Metric
+
 from zerostate.stack.alerts import Alerting
 from zerostate.stack.alerts.service import AlertingService
 from zerostate.stack.api.prometheus.exposition import counter, unsuffixed
@@ -50,13 +52,13 @@ def service_warnings(service: AlertingService) -> dict[str, str]:
     }
 
 
-def background_lines(alerting: Alerting | None, *, is_open: bool) -> Iterator[str]:
-    yield from _task_lines(is_open=is_open)
+def background_families(alerting: Alerting | None) -> Iterator[Metric]:
+    yield from _task_families()
     if alerting:
-        yield from _notification_lines(alerting, is_open=is_open)
+        yield from _notification_families(alerting)
 
 
-def _task_lines(*, is_open: bool) -> Iterator[str]:
+def _task_families() -> Iterator[Metric]:
     prefix = "zerostate_periodic_task"
     # A processor that several pipelines use has a task in each. The stalest one is shown.
     tasks = {e.name: e for e in sorted(PERIODIC.tasks, key=lambda e: -e.success_s)}
@@ -68,7 +70,7 @@ def _task_lines(*, is_open: bool) -> Iterator[str]:
         ("runs", "Runs of a periodic task."),
         ("failures", "Runs of a periodic task that failed."),
     ):
-        yield from counter(f"{prefix}_{field}", help_text, rows(field), is_open=is_open)
+        yield counter(f"{prefix}_{field}", help_text, rows(field))
     for name, field, help_text in (
         ("duration_seconds", "duration_s", "Duration of the last run."),
         (
@@ -77,12 +79,10 @@ def _task_lines(*, is_open: bool) -> Iterator[str]:
             "End of the last successful run, or else the start of the task.",
         ),
     ):
-        yield from unsuffixed(
-            "gauge", f"{prefix}_{name}", help_text, rows(field), is_open=is_open
-        )
+        yield from unsuffixed("gauge", f"{prefix}_{name}", help_text, rows(field))
 
 
-def _notification_lines(alerting: Alerting, *, is_open: bool) -> Iterator[str]:
+def _notification_families(alerting: Alerting) -> Iterator[Metric]:
     prefix, sender = "zerostate_notifications", alerting.sender
     channels = [({"destination": e.destination.name}, e) for e in sender.channels]
     for name, help_text in (
@@ -91,30 +91,26 @@ def _notification_lines(alerting: Alerting, *, is_open: bool) -> Iterator[str]:
         ("dropped", "Notifications that a destination kept rejecting."),
     ):
         rows = [(labels, each.counts[name]) for labels, each in channels]
-        yield from counter(f"{prefix}_{name}", help_text, rows, is_open=is_open)
-    yield from counter(
+        yield counter(f"{prefix}_{name}", help_text, rows)
+    yield counter(
         f"{prefix}_overflow",
         "Notifications that were dropped because the queue was full.",
         [({}, alerting.state_store.overflow)],
-        is_open=is_open,
     )
-    yield from counter(
+    yield counter(
         f"{prefix}_discarded",
         "Notifications that were dropped because their saved destination was removed.",
         [({}, sender.discarded)],
-        is_open=is_open,
     )
     yield from unsuffixed(
         "gauge",
         f"{prefix}_waiting",
         "Queued notifications, including silenced ones.",
         [(labels, len(sender.waiting(e.destination))) for labels, e in channels],
-        is_open=is_open,
     )
     yield from unsuffixed(
         "gauge",
         f"{prefix}_failing",
         "1 if the last attempt to deliver to a destination failed.",
         [(labels, 1 if each.problem else 0) for labels, each in channels],
-        is_open=is_open,
     )

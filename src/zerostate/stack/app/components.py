@@ -27,7 +27,7 @@ from zerostate.stack.api.prometheus.self_metrics import SelfMetrics
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
 from zerostate.stack.app.deletion_steps import deletion_service
 from zerostate.stack.app.exporter_health import exporter_warnings
-from zerostate.stack.app.own_metrics import own_metric_lines
+from zerostate.stack.app.own_metrics import own_families
 from zerostate.stack.app.receivers import Receivers
 from zerostate.stack.app.stored_analyses import StoredAnalyses
 from zerostate.stack.app.ui_app import ui_app
@@ -258,8 +258,8 @@ class Components:
         store, pipelines = self._store, self.write_path.pipelines
         return PrometheusApi(
             store.reader,
-            own_lines=partial(
-                own_metric_lines,
+            own_families=partial(
+                own_families,
                 SelfMetrics(self.write_path.ingest.ledger, pipelines),
                 store,
                 self._analyses.evaluator,

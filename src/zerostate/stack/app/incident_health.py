@@ -3,6 +3,8 @@
 from collections.abc import Iterator
 from typing import Final
 
+from prometheus_client import Metric
+
 from zerostate.stack.api.prometheus.exposition import counter, unsuffixed
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.trace_analysis.incidents.detector.records import Status
@@ -59,16 +61,14 @@ def health_fields(evaluator: Evaluator) -> dict[str, object]:
     }
 
 
-def metric_lines(evaluator: Evaluator, *, is_open: bool) -> Iterator[str]:
+def evaluator_families(evaluator: Evaluator) -> Iterator[Metric]:
     health = evaluator.health
     for name, help_text, value in (
         ("rounds", "Rounds of incident evaluation.", health.rounds),
         ("failures", "Rounds of incident evaluation that failed.", health.failures),
         ("busy_seconds", "Time spent in rounds of incident evaluation.", health.busy_s),
     ):
-        yield from counter(
-            f"{_PREFIX}_{name}", help_text, [({}, value)], is_open=is_open
-        )
+        yield counter(f"{_PREFIX}_{name}", help_text, [({}, value)])
     for name, help_text, value in (
         (
             f"{_PREFIX}_last_success_timestamp_seconds",
@@ -82,7 +82,7 @@ def metric_lines(evaluator: Evaluator, *, is_open: bool) -> Iterator[str]:
             _count_ongoing(evaluator),
         ),
     ):
-        yield from unsuffixed("gauge", name, help_text, [({}, value)], is_open=is_open)
+        yield from unsuffixed("gauge", name, help_text, [({}, value)])
 
 
 def _count_ongoing(evaluator: Evaluator) -> int:

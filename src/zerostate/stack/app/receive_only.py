@@ -3,6 +3,7 @@
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Final, final
 
+from prometheus_client import Metric
 from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
@@ -11,9 +12,15 @@ from starlette.types import ASGIApp
 from zerostate.clock import SystemClock
 from zerostate.errors import ConfigError
 from zerostate.stack.api.native.pipeline_stats import pipeline_stats_routes
-from zerostate.stack.api.prometheus.self_metrics import SelfMetrics, metric_store_lines
+from zerostate.stack.api.prometheus.self_metrics import (
+    SelfMetrics,
+    metric_store_families,
+)
 from zerostate.stack.api.prometheus.span_metrics import PrometheusApi
-from zerostate.stack.app.background_health import background_lines, background_warnings
+from zerostate.stack.app.background_health import (
+    background_families,
+    background_warnings,
+)
 from zerostate.stack.app.components import WritePath
 from zerostate.stack.app.exporter_health import exporter_warnings
 from zerostate.stack.collector import health_route, readiness_route
@@ -87,7 +94,7 @@ class ReceivingComponents:
         """Create the application of the UI port, without access control."""
         path, store = self.write_path, self._store
         prometheus = PrometheusApi(
-            store.reader, own_lines=self._metric_lines, is_exporter=_never
+            store.reader, own_families=self._metric_families, is_exporter=_never
         )
         return Starlette(
             routes=[
@@ -113,10 +120,10 @@ class ReceivingComponents:
             | exporter_warnings(self.write_path.pipelines)
         )
 
-    def _metric_lines(self, *, is_open: bool) -> Iterator[str]:
-        yield from self._metrics.lines(is_open=is_open)
-        yield from metric_store_lines(self._store.metrics, is_open=is_open)
-        yield from background_lines(None, is_open=is_open)
+    def _metric_families(self) -> Iterator[Metric]:
+        yield from self._metrics.families()
+        yield from metric_store_families(self._store.metrics)
+        yield from background_families(None)
 
 
 async def _never() -> bool:

@@ -11,6 +11,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from kit.stack.alerts import RULES, Stack, rules
+from kit.stack.exposition import exposed_lines
 from kit.stack.notifier import PAGE, notifier
 from zerostate.errors import ConfigError, StoreUnavailableError
 from zerostate.stack.alerts import WatchedRules
@@ -19,7 +20,10 @@ from zerostate.stack.alerts.notifications import INCIDENT, Notification
 from zerostate.stack.alerts.state_store import AlertStateStore
 from zerostate.stack.alerts.states import State
 from zerostate.stack.alerts.transports.failures import DeliveryError, UnreachableError
-from zerostate.stack.app.background_health import background_lines, background_warnings
+from zerostate.stack.app.background_health import (
+    background_families,
+    background_warnings,
+)
 
 _TWO = f"notify: []\nwebhook: [{PAGE}/a, {PAGE}/b]"
 
@@ -64,8 +68,9 @@ def _queue(stack, *parts, status="firing", **labels):
 
 
 def _metrics(stack):
-    lines = background_lines(stack.alerting, is_open=False)
-    return dict(line.rsplit(" ", 1) for line in lines if not line.startswith("#"))
+    lines = exposed_lines(background_families(stack.alerting))
+    samples = (line.rsplit(" ", 1) for line in lines if not line.startswith("#"))
+    return {series: float(value) for series, value in samples}
 
 
 def test_failing_destination_neither_delays_nor_repeats_the_others(tmp_path):
@@ -80,9 +85,9 @@ def test_failing_destination_neither_delays_nor_repeats_the_others(tmp_path):
             "webhook": "notifications cannot be delivered to webhook: is down"
         }
         metrics, prefix = _metrics(stack), "zerostate_notifications"
-        assert metrics[prefix + '_waiting{destination="webhook"}'] == "3"
-        assert metrics[prefix + '_failing{destination="webhook"}'] == "1"
-        assert metrics[prefix + '_sent_total{destination="webhook-2"}'] == "3"
+        assert metrics[prefix + '_waiting{destination="webhook"}'] == 3
+        assert metrics[prefix + '_failing{destination="webhook"}'] == 1
+        assert metrics[prefix + '_sent_total{destination="webhook-2"}'] == 3
         stack.restart()
         receivers.fails = lambda *_: None
         await stack.tick()
@@ -124,7 +129,7 @@ def test_rejected_messages_block_no_others_and_are_finally_dropped(tmp_path, kin
             assert f"good-{number}" in json.dumps(receivers.accepted)
         assert stack.alerting.state_store.notifications == {}
         name = f'zerostate_notifications_dropped_total{{destination="{kind}"}}'
-        assert _metrics(stack)[name] == "5"
+        assert _metrics(stack)[name] == 5
 
     _run(tmp_path, f"notify: []\n{kind}: {PAGE}/a", scenario)
 

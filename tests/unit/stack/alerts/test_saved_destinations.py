@@ -12,6 +12,7 @@ import pytest
 from starlette.applications import Starlette
 
 from kit.stack.alerts import RULES, FakeSeriesReader
+from kit.stack.exposition import exposed_lines
 from kit.stack.notifier import notifier
 from kit.stack.response_schemas import checked_client
 from kit.stack.traffic import during, traffic
@@ -27,7 +28,10 @@ from zerostate.stack.alerts.service import AlertingService
 from zerostate.stack.alerts.transports.failures import UnreachableError
 from zerostate.stack.api.native.alerts import AlertsApi
 from zerostate.stack.api.native.destinations import DestinationsApi
-from zerostate.stack.app.background_health import background_lines, background_warnings
+from zerostate.stack.app.background_health import (
+    background_families,
+    background_warnings,
+)
 from zerostate.stack.server.reverse_proxy import BehindProxy
 from zerostate.stack.ui import AccessGuard
 from zerostate.testing import FakeClock
@@ -358,8 +362,8 @@ async def test_removal_drops_and_counts_queued_notifications(tmp_path, others):
         assert stack.received == ["http://127.0.0.1:1/hook"] * (2 if others else 0)
         assert not alerting.state_store.notifications
         assert not alerting.sender.absences()
-        lines = "".join(background_lines(alerting, is_open=False))
-        assert "zerostate_notifications_discarded_total 2" in lines
+        lines = exposed_lines(background_families(alerting))
+        assert "zerostate_notifications_discarded_total 2.0" in lines
 
 
 @pytest.mark.parametrize(

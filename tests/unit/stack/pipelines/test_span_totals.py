@@ -61,7 +61,7 @@ def test_metrics_count_unsampled_spans_once():
     for _retry in range(2):
         send(pipelines, "a", *spans)
         text = client.get("/metrics").text
-        pattern = r'calls_total{service_name="a",span_name="(.*?)".*CODE_(\w+)"} (\d+)'
+        pattern = r'calls_total{service_name="a",span_kind="\w+",span_name="(.*?)".*CODE_(\w+)"} (\d+)'
         assert re.findall(pattern, text) == [
             ("****", "UNSET", "1"),
             ("x", "UNSET", "2"),

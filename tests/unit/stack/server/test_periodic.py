@@ -2,8 +2,12 @@
 
 import asyncio
 
+from kit.stack.exposition import exposed_lines
 from zerostate.errors import StoreUnavailableError
-from zerostate.stack.app.background_health import background_lines, background_warnings
+from zerostate.stack.app.background_health import (
+    background_families,
+    background_warnings,
+)
 from zerostate.stack.server.periodic import PERIODIC
 
 
@@ -26,7 +30,7 @@ def test_failure_is_isolated_recorded_and_logged_once(caplog):
             asyncio.create_task(PERIODIC.repeat("tidying", work, 0)),
         ]
         await done.wait()
-        lines = list(background_lines(None, is_open=False))
+        lines = exposed_lines(background_families(None))
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
@@ -36,9 +40,9 @@ def test_failure_is_isolated_recorded_and_logged_once(caplog):
 
     full = "the periodic task tidying fails: is full"
     assert seen == [None, full, full, "the periodic task tidying fails: 'bug'", None]
-    assert 'zerostate_periodic_task_failures_total{task="tidying"} 3' in lines
-    assert 'zerostate_periodic_task_runs_total{task="tidying"} 5' in lines
-    assert 'zerostate_periodic_task_runs_total{task="stuck"} 0' in lines
+    assert 'zerostate_periodic_task_failures_total{task="tidying"} 3.0' in lines
+    assert 'zerostate_periodic_task_runs_total{task="tidying"} 5.0' in lines
+    assert 'zerostate_periodic_task_runs_total{task="stuck"} 0.0' in lines
     assert [bool(each.exc_info) for each in caplog.records] == [False, True, False]
     assert PERIODIC.tasks == []
 

@@ -1,22 +1,15 @@
-"""Prometheus text and OpenMetrics exposition formats."""
+"""Metric families for `prometheus_client`, from rows that each have their own labels.
+
+Its ``*MetricFamily`` classes require the same label names in all rows.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
-PLAIN_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
-OPEN_METRICS_TYPE: Final = "application/openmetrics-text; version=1.0.0; charset=utf-8"
+from prometheus_client.core import Exemplar, Metric
 
 Labels: TypeAlias = Mapping[str, str]
-
-_ESCAPED: Final = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
-
-
-@dataclass(frozen=True, slots=True)
-class HistogramExemplar:
-    trace_id: bytes
-    span_id: bytes
-    value: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,76 +20,44 @@ class HistogramRow:
     up_to: Sequence[int]
     count: int
     total: float
-    exemplar: HistogramExemplar | None = None
+    exemplar: Exemplar | None = None
 
 
-def counter(
-    name: str, help_text: str, rows: Iterable[tuple[Labels, float]], *, is_open: bool
-) -> Iterator[str]:
-    """Yield the lines of a counter; `name` excludes the ``_total`` suffix."""
-    family = name if is_open else f"{name}_total"
-    yield f"# HELP {family} {help_text}"
-    yield f"# TYPE {family} counter"
+def counter(name: str, help_text: str, rows: Iterable[tuple[Labels, float]]) -> Metric:
+    """Return a counter; `name` excludes the ``_total`` suffix."""
+    family = Metric(name, help_text, "counter")
     for labels, value in rows:
-        yield f"{name}_total{_format_labels(labels)} {value}"
+        family.add_sample(f"{name}_total", dict(labels), value)
+    return family
 
 
 def unsuffixed(
-    kind: str,
-    name: str,
-    help_text: str,
-    rows: Sequence[tuple[Labels, float]],
-    *,
-    is_open: bool,
-) -> Iterator[str]:
-    """Yield the lines of a gauge, or of a counter without the ``_total`` suffix.
-
-    Yield nothing if `rows` is empty.
-    """
+    kind: str, name: str, help_text: str, rows: Sequence[tuple[Labels, float]]
+) -> Iterator[Metric]:
+    """Yield a gauge, or a counter without the ``_total`` suffix, unless `rows` is empty."""
     if not rows:
         return
-    # OpenMetrics counters require the suffix. Prometheus treats the type as metadata
-    # only.
-    metric_type = "unknown" if is_open and kind == "counter" else kind
-    yield f"# HELP {name} {help_text}"
-    yield f"# TYPE {name} {metric_type}"
+    # The type "counter" implies the suffix. Prometheus treats the type as metadata only.
+    family = Metric(name, help_text, "unknown" if kind == "counter" else kind)
     for labels, value in rows:
-        yield f"{name}{_format_labels(labels)} {value}"
+        family.add_sample(name, dict(labels), value)
+    yield family
 
 
 def histogram(
-    name: str,
-    help_text: str,
-    bounds: Sequence[float],
-    rows: Iterable[HistogramRow],
-    *,
-    is_open: bool,
-) -> Iterator[str]:
-    """Yield the lines of a histogram. Only OpenMetrics includes exemplars."""
-    yield f"# HELP {name} {help_text}"
-    yield f"# TYPE {name} histogram"
-    le_labels = [*(str(float(bound)) for bound in bounds), "+Inf"]
-    limits = [*bounds, float("inf")]
+    name: str, help_text: str, bounds: Sequence[float], rows: Iterable[HistogramRow]
+) -> Metric:
+    """Return a histogram, with each exemplar in the first bucket that contains it."""
+    family = Metric(name, help_text, "histogram")
+    limits = {str(float(bound)): bound for bound in bounds} | {"+Inf": float("inf")}
     for row in rows:
-        exemplar = row.exemplar if is_open else None
-        for text, limit, count in zip(
-            le_labels, limits, (*row.up_to, row.count), strict=True
-        ):
-            line = f"{name}_bucket{_format_labels({**row.labels, 'le': text})} {count}"
-            if exemplar is not None and exemplar.value <= limit:
-                ids = {
-                    "trace_id": exemplar.trace_id.hex(),
-                    "span_id": exemplar.span_id.hex(),
-                }
-                line += f" # {_format_labels(ids)} {exemplar.value}"
-                exemplar = None
-            yield line
-        yield f"{name}_sum{_format_labels(row.labels)} {row.total}"
-        yield f"{name}_count{_format_labels(row.labels)} {row.count}"
-
-
-def _format_labels(labels: Labels) -> str:
-    if not labels:
-        return ""
-    pairs = (f'{name}="{text.translate(_ESCAPED)}"' for name, text in labels.items())
-    return "{" + ",".join(pairs) + "}"
+        exemplar_le = row.exemplar and next(
+            le for le, limit in limits.items() if row.exemplar.value <= limit
+        )
+        for le, count in zip(limits, (*row.up_to, row.count), strict=True):
+            exemplar = row.exemplar if le == exemplar_le else None
+            labels = {**row.labels, "le": le}
+            family.add_sample(f"{name}_bucket", labels, count, exemplar=exemplar)
+        family.add_sample(f"{name}_sum", dict(row.labels), row.total)
+        family.add_sample(f"{name}_count", dict(row.labels), row.count)
+    return family

@@ -6,6 +6,8 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final, final
 
+from prometheus_client import Metric
+
 from zerostate._base.platform.memory import used_bytes
 from zerostate.stack.api.prometheus.exposition import Labels, unsuffixed
 from zerostate.stack.collector import Ledger
@@ -32,16 +34,14 @@ class SelfMetrics:
         self._pipelines = pipelines
         self._started_s = time.monotonic()
 
-    def lines(self, *, is_open: bool) -> Iterator[str]:
+    def families(self) -> Iterator[Metric]:
         for kind, name, help_text, rows in (
             *self._receivers(),
             *self._processors(),
             *self._exporters(),
             *self._process(),
         ):
-            yield from unsuffixed(
-                kind, f"otelcol_{name}", help_text, rows, is_open=is_open
-            )
+            yield from unsuffixed(kind, f"otelcol_{name}", help_text, rows)
 
     def _receivers(self) -> Iterator[_Metric]:
         for name, spans, help_text in (
@@ -136,13 +136,12 @@ class SelfMetrics:
             yield kind, f"process_{name}", help_text, [({}, value)]
 
 
-def metric_store_lines(store: MetricStore, *, is_open: bool) -> Iterator[str]:
+def metric_store_families(store: MetricStore) -> Iterator[Metric]:
     yield from unsuffixed(
         "gauge",
         "zerostate_metric_active_series",
         "OTLP metric series that count towards the cardinality limit.",
         [({}, store.admission.active_series)],
-        is_open=is_open,
     )
     yield from unsuffixed(
         "counter",
@@ -152,7 +151,6 @@ def metric_store_lines(store: MetricStore, *, is_open: bool) -> Iterator[str]:
             ({"reason": reason}, count)
             for reason, count in store.rejected_points.items()
         ],
-        is_open=is_open,
     )
 
 

@@ -3,8 +3,12 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Final, final
 
+import prometheus_client
+from prometheus_client import Metric, samples
+from prometheus_client.openmetrics import exposition as open_metrics
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
@@ -16,9 +20,6 @@ from zerostate.stack.api.prometheus.cumulative_counters import (
     Part,
 )
 from zerostate.stack.api.prometheus.exposition import (
-    OPEN_METRICS_TYPE,
-    PLAIN_TYPE,
-    HistogramExemplar,
     HistogramRow,
     Labels,
     counter,
@@ -46,6 +47,12 @@ BOUNDS_MS: Final = (
     *(1_000, 1_400, 2_000, 5_000, 10_000, 15_000),
 )
 """Histogram bucket bounds: the default of both connectors."""
+
+_PLAIN_TEXT: Final = (
+    prometheus_client.generate_latest,
+    prometheus_client.CONTENT_TYPE_PLAIN_0_0_4,
+)
+_OPEN_METRICS: Final = (open_metrics.generate_latest, open_metrics.CONTENT_TYPE_LATEST)
 
 _MS_PER_S: Final = 1_000
 
@@ -77,21 +84,21 @@ class PrometheusApi:
         self,
         reader: Reader,
         clock: Clock | None = None,
-        own_lines: Callable[..., Iterable[str]] = lambda **_: (),
+        own_families: Callable[[], Iterable[Metric]] = tuple,
         span_totals: Callable[[], Iterable[OperationMetrics]] | None = None,
         is_exporter: Callable[[], Awaitable[bool]] | None = None,
     ) -> None:
         """Create the endpoint.
 
-        `own_lines` renders the self-monitoring metrics, in OpenMetrics format if called
-        with `is_open`. `span_totals` returns span metrics that replace the store's.
+        `own_families` returns the self-monitoring metrics, and `span_totals` span
+        metrics that replace the store's.
         Stacks that share a store report its metrics only while `is_exporter` is true,
         so that a sum over all of them counts each span once.
         """
         self._is_exporter = is_exporter
         self._span_totals = span_totals
         self._reader = reader
-        self._own_lines = own_lines
+        self._own_families = own_families
         self._clock = clock or SystemClock()
         self._lock = asyncio.Lock()
         self._start_counters()
@@ -125,23 +132,22 @@ class PrometheusApi:
             edges = await self._edges.collect(self._minute()) if is_exporter else {}
             estimated = [({"prefix": name}, 1) for name in sorted(self._estimated)]
 
-        def write() -> Response:
-            lines = [*_span_lines(spans, is_open=is_open)]
-            lines += _grafana_lines(spans, is_open=is_open)
-            lines += _edge_lines(edges, is_open=is_open)
-            lines += unsuffixed(
+        def families() -> Iterator[Metric]:
+            yield from _span_families(spans)
+            yield from _grafana_families(spans)
+            yield from _edge_families(edges)
+            yield from unsuffixed(
                 "gauge",
                 "zerostate_metrics_estimated",
                 "1 if the metrics with this prefix are estimated from sampled spans.",
                 estimated,
-                is_open=is_open,
             )
-            lines += self._own_lines(is_open=is_open)
-            if is_open:
-                lines.append("# EOF")
-            media_type = OPEN_METRICS_TYPE if is_open else PLAIN_TYPE
+            yield from self._own_families()
+
+        def write() -> Response:
+            encode, media_type = _OPEN_METRICS if is_open else _PLAIN_TEXT
             headers = {"Content-Type": media_type, "Cache-Control": "no-store"}
-            return Response("\n".join([*lines, ""]), headers=headers)
+            return Response(encode(SimpleNamespace(collect=families)), headers=headers)
 
         return await build_in_thread(write)
 
@@ -224,7 +230,7 @@ def _other_calls(edge: _Edge) -> _Edge:
     )
 
 
-def _edge_lines(edges: dict[_Edge, _SeriesValues], *, is_open: bool) -> Iterator[str]:
+def _edge_families(edges: dict[_Edge, _SeriesValues]) -> Iterator[Metric]:
     by_measurement: dict[str, list[tuple[Labels, tuple[int, ...]]]]
     by_measurement = {"client": [], "server": [], "failed": []}
     for (client, server, connection, measurement), (values, _) in sorted(edges.items()):
@@ -242,14 +248,13 @@ def _edge_lines(edges: dict[_Edge, _SeriesValues], *, is_open: bool) -> Iterator
         ("", "client", "Calls between services."),
         ("_failed", "failed", "Calls that failed at the client or the server."),
     ):
-        yield from counter(
+        yield counter(
             f"traces_service_graph_request{suffix}",
             help_text,
             ((labels, values[-2]) for labels, values in by_measurement[measurement]),
-            is_open=is_open,
         )
     for measurement in ("server", "client"):
-        yield from histogram(
+        yield histogram(
             f"traces_service_graph_request_{measurement}_seconds",
             f"Call duration measured at the {measurement}.",
             [bound_ms / _MS_PER_S for bound_ms in BOUNDS_MS],
@@ -257,19 +262,17 @@ def _edge_lines(edges: dict[_Edge, _SeriesValues], *, is_open: bool) -> Iterator
                 HistogramRow(labels, values[:-2], values[-2], values[-1] / NS_PER_S)
                 for labels, values in by_measurement[measurement]
             ),
-            is_open=is_open,
         )
 
 
-def _span_lines(spans: dict[_Series, _SeriesValues], *, is_open: bool) -> Iterator[str]:
+def _span_families(spans: dict[_Series, _SeriesValues]) -> Iterator[Metric]:
     series = [(_span_labels(key), *values) for key, values in sorted(spans.items())]
-    yield from counter(
+    yield counter(
         "traces_span_metrics_calls",
         "Spans that have ended; estimated if they were sampled.",
         ((labels, values[-2]) for labels, values, _ in series),
-        is_open=is_open,
     )
-    yield from histogram(
+    yield histogram(
         "traces_span_metrics_duration_milliseconds",
         "Span duration.",
         BOUNDS_MS,
@@ -283,25 +286,21 @@ def _span_lines(spans: dict[_Series, _SeriesValues], *, is_open: bool) -> Iterat
             )
             for labels, values, slowest in series
         ),
-        is_open=is_open,
     )
 
 
-def _grafana_lines(
-    spans: dict[_Series, _SeriesValues], *, is_open: bool
-) -> Iterator[str]:
+def _grafana_families(spans: dict[_Series, _SeriesValues]) -> Iterator[Metric]:
     """Yield the span metrics under Tempo's names, which Grafana's service graph queries."""
     series = [
         ({"service": key[0], **_span_labels(key)}, values)
         for key, (values, _) in sorted(spans.items())
     ]
-    yield from counter(
+    yield counter(
         "traces_spanmetrics_calls",
         "Same as traces_span_metrics_calls_total, for Grafana's service graph.",
         ((labels, values[-2]) for labels, values in series),
-        is_open=is_open,
     )
-    yield from histogram(
+    yield histogram(
         "traces_spanmetrics_latency",
         "Span duration in seconds, for Grafana's service graph.",
         [bound_ms / _MS_PER_S for bound_ms in BOUNDS_MS],
@@ -309,16 +308,14 @@ def _grafana_lines(
             HistogramRow(labels, values[:-2], values[-2], values[-1] / NS_PER_S)
             for labels, values in series
         ),
-        is_open=is_open,
     )
 
 
-def _exemplar(slowest: Exemplar | None) -> HistogramExemplar | None:
+def _exemplar(slowest: Exemplar | None) -> samples.Exemplar | None:
     if slowest is None:
         return None
-    return HistogramExemplar(
-        slowest.trace_id, slowest.span_id, slowest.duration_ns / NS_PER_MS
-    )
+    ids = {"trace_id": slowest.trace_id.hex(), "span_id": slowest.span_id.hex()}
+    return samples.Exemplar(ids, slowest.duration_ns / NS_PER_MS)
 
 
 def _span_labels(series: _Series) -> Labels:

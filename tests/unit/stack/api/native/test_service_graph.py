@@ -84,11 +84,11 @@ def test_prometheus_counts_calls_to_dead_service_with_its_namespace():
     lines = AppClient(Starlette(routes=api.routes())).get("/metrics").text.splitlines()
 
     labels = (
-        '{client="web",server="pay",connection_type="",server_service_namespace="x"}'
+        '{client="web",connection_type="",server="pay",server_service_namespace="x"}'
     )
-    assert f"traces_service_graph_request_total{labels} 2" in lines
-    assert f"traces_service_graph_request_failed_total{labels} 1" in lines
-    assert f"traces_service_graph_request_server_seconds_count{labels} 1" in lines
+    assert f"traces_service_graph_request_total{labels} 2.0" in lines
+    assert f"traces_service_graph_request_failed_total{labels} 1.0" in lines
+    assert f"traces_service_graph_request_server_seconds_count{labels} 1.0" in lines
 
 
 def test_condition_of_an_edge_selects_its_spans():

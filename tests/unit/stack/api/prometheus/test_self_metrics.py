@@ -4,8 +4,7 @@ import asyncio
 import re
 from pathlib import Path
 
-import pytest
-
+from kit.stack.exposition import exposed_lines
 from kit.stack.pipelines import request
 from kit.stack.temp_store import open_store
 from zerostate.errors import StoreUnavailableError
@@ -36,7 +35,7 @@ class FullStore:
         raise StoreUnavailableError("the disk is full")
 
 
-def metrics(store, pipelines, *, is_open=False) -> dict[str, str]:
+def metrics(store, pipelines) -> dict[str, float]:
     """Return the self-monitoring metrics after one request to each of two receivers."""
     flow = Pipelines(pipelines, store)
     ingest = Ingest(flow, Ledger(pipelines=flow.accounts))
@@ -47,33 +46,33 @@ def metrics(store, pipelines, *, is_open=False) -> dict[str, str]:
     except StoreUnavailableError:
         assert isinstance(store, FullStore)
     ingest.ledger.store_logs(3)
-    text = "\n".join(SelfMetrics(ingest.ledger, flow).lines(is_open=is_open))
-    return dict(re.findall(r"^otelcol_([^#\n]*) (\S+)$", text, re.MULTILINE))
+    text = "\n".join(exposed_lines(SelfMetrics(ingest.ledger, flow).families()))
+    samples = re.findall(r"^otelcol_([^#\n]*) (\S+)$", text, re.MULTILINE)
+    return {series: float(value) for series, value in samples}
 
 
-@pytest.mark.parametrize("is_open", [False, True])
-def test_span_counts_use_collector_metric_names(is_open) -> None:
+def test_span_counts_use_collector_metric_names() -> None:
     pipelines = parse_configuration(CONFIGURATION, Path("c.yaml")).pipelines
-    samples = metrics(open_store(), pipelines, is_open=is_open)
-    assert samples['receiver_accepted_spans{receiver="otlp",transport="grpc"}'] == "2"
-    assert samples['receiver_accepted_spans{receiver="otlp",transport="http"}'] == "0"
+    samples = metrics(open_store(), pipelines)
+    assert samples['receiver_accepted_spans{receiver="otlp",transport="grpc"}'] == 2
+    assert samples['receiver_accepted_spans{receiver="otlp",transport="http"}'] == 0
     own = samples['receiver_accepted_spans{receiver="otlp/own",transport="http"}']
-    assert own == "2"
-    labels = '{processor="filter/noise",otel_signal="traces"}'
-    assert samples[f"processor_incoming_items{labels}"] == "4"
-    assert samples[f"processor_outgoing_items{labels}"] == "2"
-    assert samples['exporter_sent_spans{exporter="zerostate"}'] == "2"
-    assert samples['exporter_sent_log_records{exporter="zerostate"}'] == "3"
-    queue = '{exporter="zerostate",data_type="traces"}'
-    assert samples[f"exporter_queue_size{queue}"] == "0"
-    assert float(samples["process_uptime"]) >= 0
+    assert own == 2
+    labels = '{otel_signal="traces",processor="filter/noise"}'
+    assert samples[f"processor_incoming_items{labels}"] == 4
+    assert samples[f"processor_outgoing_items{labels}"] == 2
+    assert samples['exporter_sent_spans{exporter="zerostate"}'] == 2
+    assert samples['exporter_sent_log_records{exporter="zerostate"}'] == 3
+    queue = '{data_type="traces",exporter="zerostate"}'
+    assert samples[f"exporter_queue_size{queue}"] == 0
+    assert samples["process_uptime"] >= 0
 
 
 def test_store_failure_counts_as_refused_and_send_failed() -> None:
     samples = metrics(FullStore(), DEFAULT.pipelines)
-    assert samples['receiver_refused_spans{receiver="otlp",transport="grpc"}'] == "2"
-    assert samples['receiver_accepted_spans{receiver="otlp",transport="grpc"}'] == "0"
-    assert samples['exporter_send_failed_spans{exporter="zerostate"}'] == "2"
+    assert samples['receiver_refused_spans{receiver="otlp",transport="grpc"}'] == 2
+    assert samples['receiver_accepted_spans{receiver="otlp",transport="grpc"}'] == 0
+    assert samples['exporter_send_failed_spans{exporter="zerostate"}'] == 2
 
 
 class SlowStore:

@@ -38,16 +38,19 @@ class Stack:
     def write(self, *spans, service="a"):
         asyncio.run(self.store.write(batch(of_service(service, *spans))))
 
-    def text(self, accept=""):
+    def scrape(self, accept=""):
         response = self._client.get("/metrics", headers={"Accept": accept})
         assert response.status_code == 200
-        return response.text
+        return response
+
+    def text(self, accept=""):
+        return self.scrape(accept).text
 
     def samples(self, name):
         """Return a metric's values by span name, or by bucket bound for histograms."""
         matches = re.findall(rf"^{name}{{(.*)}} (\S+)$", self.text(), re.MULTILINE)
         return {
-            re.search(r'(?:le|span_name)="([^"]*)"(?!.*le=)', labels)[1]: float(value)
+            re.search(r'(?:le|span_name)="([^"]*)"', labels)[1]: float(value)
             for labels, value in matches
         }
 
@@ -57,13 +60,24 @@ def stack():
     return Stack()
 
 
+@pytest.mark.parametrize(
+    "content_type",
+    [
+        "text/plain; version=0.0.4; charset=utf-8",
+        "application/openmetrics-text; version=1.0.0; charset=utf-8",
+    ],
+)
+def test_response_has_the_accepted_content_type(stack, content_type):
+    assert stack.scrape(content_type).headers["content-type"] == content_type
+
+
 def test_span_metrics_use_spanmetrics_connector_names(stack):
     stack.write(span(1, 1, 'say "hi"\n', kind=SpanKind.SERVER, error=True))
     stack.write(*(span(1, n, "x", duration_ms=n) for n in range(2, 12)))
 
     assert (
-        f'{CALLS}{{service_name="a",span_name="say \\"hi\\"\\n",'
-        'span_kind="SPAN_KIND_SERVER",status_code="STATUS_CODE_ERROR"} 1'
+        f'{CALLS}{{service_name="a",span_kind="SPAN_KIND_SERVER",'
+        'span_name="say \\"hi\\"\\n",status_code="STATUS_CODE_ERROR"} 1.0'
     ) in stack.text().splitlines()
     buckets = stack.samples(f"{DURATION}_bucket")
     assert [buckets[le] for le in ("2.0", "4.0", "10.0", "50.0", "+Inf")] == [
@@ -144,7 +158,7 @@ def test_noisy_services_leave_series_for_others_and_overflow_keeps_status(
         stack.write(*spans, service=service)
         text = stack.text()
 
-    pattern = rf'^{CALLS}{{service_name="(.*)",span_name="(.*?)".*_ERROR"}} (\d+)$'
+    pattern = rf'^{CALLS}{{service_name="(.*?)".*span_name="(.*?)".*_ERROR"}} (\d+)\.0$'
     rows = re.findall(pattern, text, re.MULTILINE)
     assert Counter(service for service, name, _ in rows if name.isdigit()) == {
         "a": 4,
@@ -183,17 +197,17 @@ def test_service_graph_metrics_use_servicegraph_connector_names(stack):
     stack.write(span(1, 9, kind=SpanKind.CLIENT, attributes=peer), service="web")
     called = span(1, 2, parent=1, kind=SpanKind.SERVER, error=True)
     stack.write(called, service="shop")
-    labels = '{client="web",server="shop",connection_type=""}'
+    labels = '{client="web",connection_type="",server="shop"}'
     lines = stack.text().splitlines()
 
-    assert f"traces_service_graph_request_total{labels} 1" in lines
-    assert f"traces_service_graph_request_failed_total{labels} 1" in lines
+    assert f"traces_service_graph_request_total{labels} 1.0" in lines
+    assert f"traces_service_graph_request_failed_total{labels} 1.0" in lines
     assert f"traces_service_graph_request_client_seconds_sum{labels} 0.03" in lines
-    assert f"traces_service_graph_request_server_seconds_count{labels} 1" in lines
+    assert f"traces_service_graph_request_server_seconds_count{labels} 1.0" in lines
     # The bank's server span may still arrive.
     assert "virtual_node" not in stack.text()
     stack.clock.advance(2 * 60)
-    assert 'server="bank",connection_type="virtual_node"' in stack.text()
+    assert 'connection_type="virtual_node",server="bank"' in stack.text()
 
 
 def test_openmetrics_exemplar_is_slowest_span(stack):
@@ -202,8 +216,8 @@ def test_openmetrics_exemplar_is_slowest_span(stack):
 
     assert text.endswith("# EOF\n")
     [line] = [entry for entry in text.splitlines() if " # " in entry]
-    assert 'le="6.0"} 2 # {' in line
-    assert f'trace_id="{7:032x}",span_id="{1:016x}"}} 5.0' in line
+    assert line.startswith(f'{DURATION}_bucket{{le="6.0",')
+    assert line.endswith(f' 2.0 # {{span_id="{1:016x}",trace_id="{7:032x}"}} 5.0')
 
 
 def test_exposition_passes_promtool_check(stack):
