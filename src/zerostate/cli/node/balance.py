@@ -1,7 +1,8 @@
 """Text of ``zerostate channel balance``."""
 
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.output import Response, print_notes
@@ -9,7 +10,7 @@ from zerostate.cli.responses import parse_response
 from zerostate.cli.text import columns
 
 
-class _Peer(NamedTuple):
+class _Peer(Struct, frozen=True):
     peer_id: str
     name: str | None
     paid: int
@@ -17,7 +18,7 @@ class _Peer(NamedTuple):
     locked: int
 
 
-class _Balance(NamedTuple):
+class _Balance(Struct, frozen=True):
     address: str
     has_chain: bool
     balance: int | None

@@ -3,9 +3,10 @@
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
 
 import typer
+from msgspec import Struct
 
 from zerostate.cli.node.balance import balance_lines
 from zerostate.cli.node.client import NodeOption, call_node, show_from_node
@@ -169,7 +170,7 @@ def withdraw_from_channel(
     )
 
 
-class SettlementEntry(NamedTuple):
+class SettlementEntry(Struct, frozen=True):
     tx_hash: str
     block_number: int
     gas_used: int
@@ -180,7 +181,7 @@ class SettlementEntry(NamedTuple):
     trace_url: str | None
 
 
-class ChannelEntry(NamedTuple):
+class ChannelEntry(Struct, frozen=True):
     """A channel in a node's response (`zerostate.payment.model.ChannelView`)."""
 
     channel_id: str
@@ -207,7 +208,7 @@ class ChannelEntry(NamedTuple):
         return self.settlement is not None or self.phase == "settled"
 
 
-class TransactionEntry(NamedTuple):
+class TransactionEntry(Struct, frozen=True):
     """A mined transaction."""
 
     tx_hash: str
@@ -216,11 +217,11 @@ class TransactionEntry(NamedTuple):
     fee_wei: int
 
 
-class _Channels(NamedTuple):
+class _Channels(Struct, frozen=True):
     channels: tuple[ChannelEntry, ...]
 
 
-class _Errors(NamedTuple):
+class _Errors(Struct, frozen=True):
     errors: dict[str, str]
 
 

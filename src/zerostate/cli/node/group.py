@@ -5,7 +5,9 @@ import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
+
+from msgspec import Struct
 
 from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.node.client import NodeOption, show_from_node
@@ -257,13 +259,13 @@ def revoke(
     return show_from_node(node, "group_revoke", params, _revoke_lines, as_json=as_json)
 
 
-class _Invite(NamedTuple):
+class _Invite(Struct, frozen=True):
     id: str
     expires_unix_s: int
     uses_left: int | None
 
 
-class _NewInvite(NamedTuple):
+class _NewInvite(Struct, frozen=True):
     invite: str
     addresses: tuple[str, ...]
     expires_unix_s: int
@@ -271,20 +273,20 @@ class _NewInvite(NamedTuple):
     chain_url_problem: str | None = None
 
 
-class _Member(NamedTuple):
+class _Member(Struct, frozen=True):
     peer_id: str
     name: str
     connected: bool
 
 
-class _Roster(NamedTuple):
+class _Roster(Struct, frozen=True):
     peer_id: str
     owner: str
     members: tuple[_Member, ...]
     invites: tuple[_Invite, ...]
 
 
-class _Revoked(NamedTuple):
+class _Revoked(Struct, frozen=True):
     member: str | None
     invites: int
 

@@ -2,9 +2,10 @@
 
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Annotated, NamedTuple
+from typing import Annotated
 
 import typer
+from msgspec import Struct
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.node.client import NodeOption, show_from_node
@@ -111,7 +112,7 @@ def leave_guild(
     )
 
 
-class MemberEntry(NamedTuple):
+class MemberEntry(Struct, frozen=True):
     peer_id: str
     role: str
     capabilities: tuple[str, ...]
@@ -120,7 +121,7 @@ class MemberEntry(NamedTuple):
     heartbeat_age_s: float | None
 
 
-class GuildEntry(NamedTuple):
+class GuildEntry(Struct, frozen=True):
     """A guild in a node's response (`zerostate.guild.GuildView`)."""
 
     guild_id: str
@@ -136,11 +137,11 @@ class GuildEntry(NamedTuple):
     expires_unix_ns: int
 
 
-class _Guilds(NamedTuple):
+class _Guilds(Struct, frozen=True):
     guilds: tuple[GuildEntry, ...]
 
 
-class _LeaveResult(NamedTuple):
+class _LeaveResult(Struct, frozen=True):
     guild_id: str
     done: str
     """``left`` or ``dissolved``."""

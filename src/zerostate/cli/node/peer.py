@@ -4,9 +4,10 @@ import os
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
+from msgspec import Struct
 
 from zerostate.cli.failures import EXIT_OK, one_line
 from zerostate.cli.node import group
@@ -165,7 +166,7 @@ def run_node(path: Path, *, as_json: bool, verbose: bool) -> int:
     return EXIT_OK
 
 
-class PeerEntry(NamedTuple):
+class PeerEntry(Struct, frozen=True):
     peer_id: str
     address: str | None
     relay: str | None
@@ -173,20 +174,20 @@ class PeerEntry(NamedTuple):
     clock_offset_ns: int | None
 
 
-class BanEntry(NamedTuple):
+class BanEntry(Struct, frozen=True):
     peer_id: str
     until_unix_ns: int | None
     """Expiry time, or None for a permanent ban."""
 
 
-class _Peers(NamedTuple):
-    count: int  # type: ignore[assignment]  # JSON key; shadows tuple.count
+class _Peers(Struct, frozen=True):
+    count: int
     peers: tuple[PeerEntry, ...]
     """The connected peers, truncated if the list does not fit in one response."""
     bans: tuple[BanEntry, ...]
 
 
-class _UnbanResult(NamedTuple):
+class _UnbanResult(Struct, frozen=True):
     peer_id: str
     was_banned: bool
 

@@ -1,6 +1,8 @@
 """Display of a running task's executor, phase, elapsed time and standard error."""
 
-from typing import Final, NamedTuple, final
+from typing import Final, final
+
+from msgspec import Struct
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.progress import Progress
@@ -18,7 +20,7 @@ LOG_INTERVAL_S: Final = 10
 """Minimum interval between reports of one phase without a terminal."""
 
 
-class TaskProgress(NamedTuple):
+class TaskProgress(Struct, frozen=True):
     executor: str
     phase: str
     elapsed_ns: int

@@ -2,7 +2,9 @@
 
 import time
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from zerostate.cli.failures import one_line
 from zerostate.cli.output import Response
@@ -32,7 +34,7 @@ Line = tuple[str, bool]
 """An output line as ``(text, is_error)``."""
 
 
-class _Task(NamedTuple):
+class _Task(Struct, frozen=True):
     task_id: str
     state: str
     program: str | None
@@ -41,11 +43,11 @@ class _Task(NamedTuple):
     begun_unix_ns: int
 
 
-class _Tasks(NamedTuple):
+class _Tasks(Struct, frozen=True):
     tasks: tuple[_Task, ...]
 
 
-class _Executing(NamedTuple):
+class _Executing(Struct, frozen=True):
     task_id: str
     phase: str
     program: str | None
@@ -53,7 +55,7 @@ class _Executing(NamedTuple):
     requester: str
 
 
-class _Executed(NamedTuple):
+class _Executed(Struct, frozen=True):
     task_id: str
     outcome: str
     program: str | None
@@ -62,17 +64,17 @@ class _Executed(NamedTuple):
     requester: str
 
 
-class _Stage(NamedTuple):
+class _Stage(Struct, frozen=True):
     text: str
     at_unix_ns: int
 
 
-class _Error(NamedTuple):
+class _Error(Struct, frozen=True):
     code: str
     message: str
 
 
-class _Status(NamedTuple):
+class _Status(Struct, frozen=True):
     stages: tuple[_Stage, ...]
     error: _Error | None
 
