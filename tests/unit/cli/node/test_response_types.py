@@ -11,7 +11,9 @@ from zerostate.payment import ChannelView, Settlement
 
 
 def names(kind):
-    return set(getattr(kind, "_fields", ())) or {field.name for field in fields(kind)}
+    return set(getattr(kind, "__struct_fields__", ())) or {
+        field.name for field in fields(kind)
+    }
 
 
 @pytest.mark.parametrize(

@@ -47,7 +47,7 @@ def test_phase_comes_only_from_the_executor():
         RunningSpan("eve", "task.transfer.output", 0, {}),
     ]
 
-    assert TaskProgress(**remote_progress("bob", spans, 5)) == (
+    assert TaskProgress(**remote_progress("bob", spans, 5)) == TaskProgress(
         "bob",
         "executing",
         5,
