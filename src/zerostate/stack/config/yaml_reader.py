@@ -25,8 +25,10 @@ _TAB: Final = re.compile(r"^ *\t")
 _SYNTAX_SPACE: Final = re.compile(r"(?:^|^-|^[\w.]+:)[^\0-\x7f]|[^\0-\x7f](?:#|$)")
 """A non-ASCII space in a position where an ASCII space would be YAML syntax."""
 
-_MAX_DIAGNOSED_CHARS: Final = 100_000
-"""Size limit for diagnosing invisible characters, which parses the text up to 18 times."""
+_NON_ASCII_SYNTAX: Final = re.compile(
+    r"""(?m)^[ -]*(?:[\w./-]+: *)?[^\0-\x7f]|["'\]}] *[^\0-\x7f]"""
+)
+"""A non-ASCII character before a key or a value, or after a closing quote or bracket."""
 
 _NULL: Final = "tag:yaml.org,2002:null"
 
@@ -159,8 +161,10 @@ class YamlDocument:
         mark = error.problem_mark or error.context_mark
         index = mark.index if mark else 0
         line = self._lines[bisect_right(self._line_starts, index)]
-        if (culprit := _invisible_cause(text)) is not None:
-            return self._invisible_error(culprit, text[culprit])
+        # The parser may fail several lines after the character that has caused it.
+        for found in _NON_ASCII_SYNTAX.finditer(text, 0, index + len(line)):
+            if is_invisible(char := found[0][-1]):
+                return self._invisible_error(found.end() - 1, char)
         if _TAB.match(line):
             cause = "indented with a tab; YAML must be indented with spaces"
         elif unquoted := _UNQUOTED.match(line):
@@ -176,35 +180,6 @@ class YamlDocument:
 
     def _location(self, index: int) -> str:
         return f"{self._path}: line {bisect_right(self._line_starts, index) + 1}: "
-
-
-def _invisible_cause(text: str) -> int | None:
-    """Return the index of an invisible character that breaks the syntax, if any.
-
-    The parser may fail several lines later, and such characters are harmless in
-    comments and values, so the culprit is found by bisection.
-    """
-    indexes = [index for index, char in enumerate(text) if is_invisible(char)]
-    if not indexes or len(text) > _MAX_DIAGNOSED_CHARS:
-        return None
-    replacements = {
-        ord(text[index]): " " if text[index].isspace() else "" for index in indexes
-    }
-
-    def parses(keep: int) -> bool:
-        split = indexes[keep - 1] + 1 if keep else 0
-        try:
-            repaired = text[:split] + text[split:].translate(replacements)
-            compose(repaired)
-        except (yaml.YAMLError, RecursionError):
-            return False
-        return True
-
-    if not parses(0):
-        return None
-    return indexes[
-        bisect_right(range(1, len(indexes)), False, key=lambda n: not parses(n))
-    ]
 
 
 def _describe(node: yaml.Node) -> str:

@@ -62,7 +62,6 @@ _FEW_CHOICES: Final = 5
 
 _UNIONS: Final = (Union, types.UnionType)
 _BOOLEANS: Final = {"true": True, "false": False}
-_INT: Final = re.compile(r"[+-]?(?:0+|[1-9][0-9]*(?:_[0-9]+)*)|0x[0-9a-fA-F]+|0o[0-7]+")
 _FLOAT: Final = re.compile(
     r"[+-]?(?:(?:0|[1-9][0-9]*(?:_[0-9]+)*)(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][-+]?[0-9]+)?"
 )
@@ -348,9 +347,12 @@ def _boolean(text: str) -> bool:
 def _integer(text: str) -> int:
     if exponential := re.fullmatch(r"([1-9][0-9]*)[eE]\+?([0-9]{1,2})", text):
         return int(exponential[1] + "0" * int(exponential[2]))
-    if not _INT.fullmatch(text):
-        raise ValueError("an integer such as 1000 or 1_000, without leading zeros")
-    return int(text, 0)
+    try:
+        return int(text, 0)
+    except ValueError:
+        raise ValueError(
+            "an integer such as 1000 or 1_000, without leading zeros"
+        ) from None
 
 
 def _number(text: str) -> float:
