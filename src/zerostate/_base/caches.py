@@ -6,10 +6,10 @@ or values, as they do for attributes, resources and statements.
 
 import gc
 from abc import ABC, abstractmethod
-from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from enum import Enum
 from functools import cache, wraps
+from operator import itemgetter
 from sys import getsizeof
 from threading import Lock
 from types import FunctionType, MethodType, ModuleType
@@ -18,7 +18,7 @@ from weakref import ref
 
 from typing_extensions import override
 
-_ENTRY_BYTES: Final = 200
+_ENTRY_BYTES: Final = 270
 """Memory that a cache needs for an entry, apart from its key and value."""
 
 _SHARED: Final = (type, ModuleType, FunctionType, MethodType, Enum)
@@ -88,28 +88,25 @@ class LruCache(Cache, Generic[_Key, _Value]):
     """A mapping that evicts its least recently used entries. Thread-safe."""
 
     def __init__(self, max_bytes: int) -> None:
-        self._max_bytes = max_bytes
-        self._used_bytes = 0
-        self._entries: OrderedDict[_Key, tuple[_Value, int]] = OrderedDict()
+        from cachetools import LRUCache  # noqa: PLC0415  # `memoise` must work without extras
+
+        self._entries = LRUCache[_Key, tuple[_Value, int]](max_bytes, itemgetter(1))
         self._lock = Lock()
         super().__init__()
 
     @property
     @override
     def used_bytes(self) -> int:
-        return self._used_bytes
+        return int(self._entries.currsize)
 
     def get(self, key: _Key) -> _Value | None:
         with self._lock:
-            if (entry := self._entries.get(key)) is None:
-                return None
-            self._entries.move_to_end(key)
-            return entry[0]
+            entry = self._entries.get(key)
+        return None if entry is None else entry[0]
 
     def discard(self, key: _Key) -> None:
         with self._lock:
-            if (entry := self._entries.pop(key, None)) is not None:
-                self._used_bytes -= entry[1]
+            self._entries.pop(key, None)
 
     def put(self, key: _Key, value: _Value, size_bytes: int | None = None) -> None:
         """Replace the entry for `key`. A value above the limit only removes the old one.
@@ -120,19 +117,15 @@ class LruCache(Cache, Generic[_Key, _Value]):
             size_bytes = deep_size_bytes((key, value))
         size_bytes += _ENTRY_BYTES
         with self._lock:
-            if (old := self._entries.pop(key, None)) is not None:
-                self._used_bytes -= old[1]
-            if size_bytes > self._max_bytes:
-                return
-            self._entries[key] = value, size_bytes
-            self._used_bytes += size_bytes
-        self.shrink(self._max_bytes)
+            self._entries.pop(key, None)
+            if size_bytes <= self._entries.maxsize:
+                self._entries[key] = value, size_bytes
 
     @override
     def shrink(self, max_bytes: int) -> None:
         with self._lock:
-            while self._used_bytes > max_bytes:
-                self._used_bytes -= self._entries.popitem(last=False)[1][1]
+            while self._entries.currsize > max_bytes:
+                self._entries.popitem()
 
 
 @final

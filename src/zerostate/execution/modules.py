@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Final, final
 
 import trio
+from cachetools import FIFOCache
 
 from zerostate.errors import (
     ConfigError,
@@ -249,17 +250,14 @@ class FailedModules:
     """In-memory negative cache of compilation failures."""
 
     def __init__(self) -> None:
-        self._failures: OrderedDict[str, tuple[ModuleError | DeadlineError, float]] = (
-            OrderedDict()
+        self._failures = FIFOCache[str, tuple[ModuleError | DeadlineError, float]](
+            MAX_FAILED_MODULES
         )
 
     def add(self, key: str, failure: ModuleError | DeadlineError) -> None:
         slow = isinstance(failure, DeadlineError)
         expires_at = trio.current_time() + TIMEOUT_TTL_S if slow else math.inf
         self._failures[key] = failure, expires_at
-        self._failures.move_to_end(key)
-        if len(self._failures) > MAX_FAILED_MODULES:
-            self._failures.popitem(last=False)
 
     def check(self, key: str) -> None:
         """Raise the cached failure for `key`, if there is one.

@@ -1,5 +1,6 @@
 """Round-robin admission of equal workers to the guilds that this peer forms."""
 
+from collections import OrderedDict
 from dataclasses import replace
 from typing import Final, final
 
@@ -8,7 +9,6 @@ import trio
 from zerostate.guild.membership import Member
 from zerostate.guild.registry import Guild
 from zerostate.ids import PeerId
-from zerostate.p2p.limits import BoundedDict
 
 TURN_S: Final = 0.25
 """How long a guild waits for the worker whose turn it is.
@@ -30,13 +30,13 @@ class Turns:
     """
 
     def __init__(self) -> None:
-        self._queue: Final = BoundedDict[PeerId, Member](MAX_WORKERS)
+        self._queue: Final = OrderedDict[PeerId, Member]()
 
     def note(self, member: Member) -> None:
         """Remember a worker that has asked to join, even if it came too late."""
         is_new = member.peer_id not in self._queue
         if is_new or not _are_equal(self._queue[member.peer_id], member):
-            self._queue[member.peer_id] = member
+            self._enqueue(member)
             self._queue.move_to_end(member.peer_id, last=not is_new)
 
     async def wait(
@@ -56,13 +56,19 @@ class Turns:
                 ),
                 member,
             )
-            self._queue[chosen.peer_id] = chosen
+            self._enqueue(chosen)
             guild.turn = chosen.peer_id, trio.current_time() + TURN_S
         peer_id, until_s = guild.turn
         if peer_id != member.peer_id:
             with trio.move_on_at(until_s):
                 while guild.end_reason is None and _completes(guild, member):
                     await guild.changed.wait()
+
+    def _enqueue(self, member: Member) -> None:
+        self._queue[member.peer_id] = member
+        self._queue.move_to_end(member.peer_id)
+        if len(self._queue) > MAX_WORKERS:
+            self._queue.popitem(last=False)
 
 
 def _completes(guild: Guild, member: Member) -> bool:

@@ -1,10 +1,10 @@
 """Task spans and task-to-trace pinning."""
 
-from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Final, final
 
+from cachetools import FIFOCache
 from google.protobuf.message import DecodeError
 from opentelemetry.context import Context, attach, detach, get_current
 from opentelemetry.trace import (
@@ -359,8 +359,7 @@ class TaskTraces:
     """
 
     def __init__(self, *, limit: int = MAX_PINNED_TASKS) -> None:
-        self._limit = limit
-        self._traces: OrderedDict[tuple[PeerId, str], str] = OrderedDict()
+        self._traces = FIFOCache[tuple[PeerId, str], str](limit)
 
     def pin(self, requester: PeerId, task_id: str, trace_id: str) -> bool:
         """Bind a task to `trace_id` unless it is already bound; return whether the two match.
@@ -371,8 +370,6 @@ class TaskTraces:
         if not trace_id or (requester, task_id) in self._traces:
             return self.agrees(requester, task_id, trace_id)
         self._traces[requester, task_id] = trace_id
-        if len(self._traces) > self._limit:
-            self._traces.popitem(last=False)
         return True
 
     def matches_message(self, requester: PeerId, message: Message) -> bool:

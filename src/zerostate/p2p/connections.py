@@ -6,12 +6,12 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, final
 
 import trio
+from cachetools import FIFOCache
 
 from zerostate.errors import OverloadedError, PeerUnreachableError
 from zerostate.ids import PeerId
 from zerostate.p2p.address import PeerAddress, parse_peer_address
 from zerostate.p2p.context import PeerContext
-from zerostate.p2p.limits import BoundedDict
 from zerostate.p2p.messages.requests import RequestStreams
 from zerostate.p2p.sessions import Session
 from zerostate.p2p.tracing import CloseReason
@@ -115,12 +115,10 @@ class Connections:
         self._tracer = context.tracer
         self._streams = streams
         self._closing: set[PeerId] = set()
-        self._direct: BoundedDict[PeerId, PeerAddress] = BoundedDict(
-            MAX_CACHED_ADDRESSES
-        )
+        self._direct: FIFOCache[PeerId, PeerAddress] = FIFOCache(MAX_CACHED_ADDRESSES)
         self._dht_sessions = DhtSessions(context, streams)
         self._circuits: dict[PeerId, CircuitUsage] = {}
-        self._limit_notes: BoundedDict[PeerId, tuple[str, float]] = BoundedDict(
+        self._limit_notes: FIFOCache[PeerId, tuple[str, float]] = FIFOCache(
             MAX_CACHED_ADDRESSES
         )
         context.access.watch_bans(self._banned)

@@ -15,6 +15,7 @@ from weakref import WeakValueDictionary
 from zlib import crc32
 
 import trio
+from cachetools import FIFOCache
 
 from zerostate.errors import P2PError, PeerUnreachableError, RequestTimeoutError
 from zerostate.ids import PeerId
@@ -22,7 +23,6 @@ from zerostate.p2p.clock_offset import ClockMeasurer
 from zerostate.p2p.connections import Connections
 from zerostate.p2p.context import PeerContext
 from zerostate.p2p.host import Host
-from zerostate.p2p.limits import BoundedDict
 from zerostate.p2p.messages.message import MAX_CLOCK_SKEW_S
 from zerostate.p2p.sessions import Session
 from zerostate.units import NS_PER_S
@@ -251,11 +251,11 @@ class Health:
         self._pings = pings
         self._clocks = ClockMeasurer(context.host, context.clock, counts=context.counts)
         self._interval_s = context.config.health_interval_s
-        self._reports: BoundedDict[PeerId, HealthReport] = BoundedDict(MAX_REPORTS)
+        self._reports: FIFOCache[PeerId, HealthReport] = FIFOCache(MAX_REPORTS)
         self._buckets = [0] * (len(ROUND_TRIP_BOUNDS_S) + 1)
         self._sum_s = 0.0
         self._check_lock = trio.Lock()
-        self._reported_s: BoundedDict[PeerId, float] = BoundedDict(MAX_REPORTS)
+        self._reported_s: FIFOCache[PeerId, float] = FIFOCache(MAX_REPORTS)
         self._duplicated = frozenset[PeerId]()
 
     def set_duplicated(self, peer_ids: frozenset[PeerId]) -> None:

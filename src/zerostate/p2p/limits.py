@@ -1,12 +1,11 @@
-"""Per-peer resource limits: fair shares, slots, rate limiters and a bounded dictionary."""
+"""Per-peer resource limits: fair shares, slots and rate limiters."""
 
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 import trio
-from typing_extensions import override
 
 from zerostate.clock import Clock
 from zerostate.errors import OverloadedError
@@ -22,24 +21,6 @@ Identities are free, but a peer that invents authors is still limited as a forwa
 
 BURST_S: Final = 2.0
 """Burst size, expressed as seconds of the sustained rate."""
-
-_Key = TypeVar("_Key")
-_Value = TypeVar("_Value")
-
-
-class BoundedDict(OrderedDict[_Key, _Value]):
-    """Bounded dictionary that evicts the least recently set entry."""
-
-    def __init__(self, limit: int) -> None:
-        super().__init__()
-        self._limit = limit
-
-    @override
-    def __setitem__(self, key: _Key, value: _Value) -> None:
-        super().__setitem__(key, value)
-        self.move_to_end(key)
-        if len(self) > self._limit:
-            self.popitem(last=False)
 
 
 @final

@@ -7,11 +7,11 @@ from statistics import median
 from typing import Final, final
 
 import trio
+from cachetools import FIFOCache
 
 from zerostate.clock import Clock
 from zerostate.ids import PeerId
 from zerostate.p2p.host import PacketCounts
-from zerostate.p2p.limits import BoundedDict
 from zerostate.p2p.node import PeerNode
 from zerostate.units import NS_PER_S
 
@@ -113,7 +113,7 @@ class Links:
     def __init__(self, peers: PeerNode, clock: Clock) -> None:
         self._peers: Final = peers
         self._clock: Final = clock
-        self._links: Final[BoundedDict[PeerId, Link]] = BoundedDict(MAX_LINKS)
+        self._links: Final[FIFOCache[PeerId, Link]] = FIFOCache(MAX_LINKS)
         self._observed_ns = clock.wall_ns()
         self._observed_s = -math.inf
         self._resumed_s = -math.inf

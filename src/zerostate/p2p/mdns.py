@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final, final
 
 import trio
+from cachetools import FIFOCache
 from typing_extensions import override
 from zeroconf import Error as ZeroconfError
 from zeroconf import IPVersion, ServiceInfo, ServiceListener, Zeroconf
@@ -23,7 +24,6 @@ from zerostate.ids import PeerId
 from zerostate.p2p.address import PeerAddress, parse_peer_address
 from zerostate.p2p.context import PeerContext
 from zerostate.p2p.interfaces import Interface, local_interfaces
-from zerostate.p2p.limits import BoundedDict
 from zerostate.p2p.redial import (
     MAX_CONCURRENT_REDIALS,
     STABLE_SESSION_S,
@@ -119,7 +119,7 @@ class LanDiscovery:
         self._connect = connect
         self._token = trio.lowlevel.current_trio_token()
         self._slots = trio.CapacityLimiter(MAX_CONCURRENT_REDIALS)
-        self._neighbours: BoundedDict[str, _Neighbour] = BoundedDict(MAX_NEIGHBOURS)
+        self._neighbours: FIFOCache[str, _Neighbour] = FIFOCache(MAX_NEIGHBOURS)
 
     async def run(self) -> None:
         """Run until cancelled, and register again whenever the host's addresses change."""

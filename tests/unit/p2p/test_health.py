@@ -203,13 +203,11 @@ async def test_check_of_unresponsive_peer_times_out_after_five_seconds(autojump_
 async def test_reports_are_limited(autojump_clock, monkeypatch):
     monkeypatch.setattr(health_module, "MAX_REPORTS", 2)
     async with open_memory_peers(4) as (alice, *others):
-        for other in (*others, others[1]):
+        for other in (others[0], others[1], others[0], others[2]):
             await alice.node.health.check(other.peer_id)
 
-        assert list(alice.node.health.reports()) == [
-            others[2].peer_id,
-            others[1].peer_id,
-        ]
+        kept = {others[0].peer_id, others[2].peer_id}
+        assert alice.node.health.reports().keys() == kept
 
 
 async def test_periodic_check_reports_each_minute_and_after_a_change(autojump_clock):

@@ -6,13 +6,14 @@ from dataclasses import dataclass, field
 from time import time_ns
 from typing import Final, Literal, final
 
+from cachetools import FIFOCache
+
 from zerostate.ids import PeerId
 from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
 from zerostate.node.spans.holds import Holds
 from zerostate.node.spans.own_export import OwnExport
 from zerostate.node.spans.validation import TRANSFER_PREFIX
-from zerostate.p2p.limits import BoundedDict
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry.recorder import RecordedSpan
@@ -101,7 +102,7 @@ class Captures:
         self.holds: Final = Holds()
         self.export_for: Callable[[PeerId], OwnExport | None] = lambda _: None
         self._active: dict[tuple[PeerId, str], Capture] = {}
-        self._idle: BoundedDict[tuple[PeerId, str], Capture] = BoundedDict(MAX_CAPTURES)
+        self._idle: FIFOCache[tuple[PeerId, str], Capture] = FIFOCache(MAX_CAPTURES)
         # For each tracked span: its capture, and the parent id to report for its children.
         self._tracked: dict[int, tuple[Capture, int]] = {}
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NoReturn, final
 
 import trio
+from cachetools import FIFOCache
 from google.protobuf.message import DecodeError
 
 from zerostate.clock import Clock
@@ -23,7 +24,6 @@ from zerostate.node.spans.program_logs import export_program_logs
 from zerostate.node.spans.tasks import CollectedTask, CollectedTasks, Reporter
 from zerostate.node.spans.validation import ReturnedSpan, accept
 from zerostate.p2p import Message, PeerNode
-from zerostate.p2p.limits import BoundedDict
 from zerostate.p2p.types import TASK_SPANS
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry.recorder import RecorderProvider
@@ -85,7 +85,7 @@ class Collector:
         self._clock = clock
         self._counts = counts
         self._host_name = exported_host_name(provider)
-        self._local_peers: BoundedDict[PeerId, None] = BoundedDict(MAX_PEERS)
+        self._local_peers: FIFOCache[PeerId, None] = FIFOCache(MAX_PEERS)
         """The peers that share this peer's backend and host."""
 
         self.names: MutableMapping[PeerId, str] = {}

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from typing import Final, final
 
 import trio
+from cachetools import FIFOCache
 
 from zerostate.ids import PeerId
 from zerostate.node.spans import messages_pb2 as pb
 from zerostate.node.spans.tasks import CollectedTask, Reporter
-from zerostate.p2p.limits import BoundedDict
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry.recorder import RecordedSpan
@@ -62,10 +62,10 @@ class LostSpans:
         self._resource_of = resource_of
         self._counts = counts
         self._open: dict[PeerId, dict[CollectedTask, Reporter]] = {}
-        self._handlers: BoundedDict[tuple[PeerId, int], _Handler] = BoundedDict(
+        self._handlers: FIFOCache[tuple[PeerId, int], _Handler] = FIFOCache(
             MAX_REMEMBERED
         )
-        self._taken: BoundedDict[tuple[PeerId, int], None] = BoundedDict(MAX_REMEMBERED)
+        self._taken: FIFOCache[tuple[PeerId, int], None] = FIFOCache(MAX_REMEMBERED)
         self.has_work = trio.Event()
 
     @property

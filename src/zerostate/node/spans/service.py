@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, final
 from weakref import WeakValueDictionary
 
 import trio
+from cachetools import FIFOCache
 from google.protobuf.message import DecodeError
 from typing_extensions import override
 
@@ -33,7 +34,6 @@ from zerostate.node.spans.journal import JOURNALLED_NAMES, SpanJournal
 from zerostate.node.spans.tasks import CollectedTasks, Parent
 from zerostate.p2p import Message, PeerNode
 from zerostate.p2p.background import Supervisor, open_background, start_clean
-from zerostate.p2p.limits import BoundedDict
 from zerostate.p2p.span_exchange import ExchangeFields, SpanExchange, SpanT
 from zerostate.p2p.types import TASK_SPANS
 from zerostate.semconv import attributes as attr
@@ -105,7 +105,7 @@ class SpanReturns(SpanExchange):
         self._captures = Captures(sharing, SharedSpanEncoder(resource), self._counts)
         self._host_name = exported_host_name(self._recorder) if self._recorder else ""
         self._tasks = CollectedTasks()
-        self.names: Final[BoundedDict[PeerId, str]] = BoundedDict(MAX_NAMES)
+        self.names: Final[FIFOCache[PeerId, str]] = FIFOCache(MAX_NAMES)
         self.peer_names: Final = PeerNames(self.names)
         self._collects = collects and bool(self._recorder and exports(self._recorder))
         self.provider: Final = (

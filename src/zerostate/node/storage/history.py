@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Final, Literal, Self, final, get_args
 
 import trio
+from cachetools import FIFOCache
 
 from zerostate.errors import StoreCorruptError, StoreUnavailableError
 from zerostate.evidence.identity import parse_peer_id
 from zerostate.ids import PeerId
 from zerostate.node.storage.disk import replace_file
 from zerostate.p2p.background import open_background, start_clean
-from zerostate.p2p.limits import BoundedDict
 
 MAX_EXECUTORS: Final = 1024
 """Maximum number of executors tracked; the least recently used is evicted first."""
@@ -100,7 +100,7 @@ class ExecutorHistory:
     def __init__(self, records: Mapping[PeerId, Record] | None = None) -> None:
         self._records = OrderedDict(records or {})
         self._quarantine_until_s: dict[PeerId, float] = {}
-        self._unreproduced_s = BoundedDict[PeerId, deque[float]](MAX_EXECUTORS)
+        self._unreproduced_s = FIFOCache[PeerId, deque[float]](MAX_EXECUTORS)
         self.changed = trio.Event()
         """Event that is set, then replaced, whenever the history changes."""
 

@@ -13,6 +13,7 @@ from statistics import median
 from typing import Final, final
 
 import trio
+from cachetools import FIFOCache
 
 from zerostate.errors import TaskInterruptedError, ZeroStateError
 from zerostate.ids import PeerId
@@ -21,7 +22,6 @@ from zerostate.node.task.assignment_state import AcceptedTask
 from zerostate.node.task.context import RequesterContext
 from zerostate.node.task.executor_selection import ExecutorSelector, Task
 from zerostate.node.task.results import ANNOUNCE_AFTER_S
-from zerostate.p2p.limits import BoundedDict
 
 MIN_DELAY_S: Final = ANNOUNCE_AFTER_S + 1.0
 """Run time before which a task has no backup, because its result may come unannounced."""
@@ -65,7 +65,7 @@ class Backups:
         self._parts: Final = parts
         self._selector: Final = selector
         self._execute: Final = execute
-        self._jobs: Final = BoundedDict[tuple[str, str], _RunTimes](MAX_JOBS)
+        self._jobs: Final = FIFOCache[tuple[str, str], _RunTimes](MAX_JOBS)
 
     async def run(
         self, accepted: AcceptedTask, task: Task

@@ -1,12 +1,12 @@
 """Executor side of a task: bid, accept, execute, and return the result with a receipt."""
 
 import logging
-from collections import OrderedDict
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, TypeVar, final
 
 import trio
+from cachetools import FIFOCache
 from google.protobuf.message import DecodeError
 
 from zerostate.errors import (
@@ -81,7 +81,7 @@ class Executor:
         self._parts = parts
         guilds, terms = parts.guilds, parts.terms
         self._in_progress: dict[TaskId, ExpectedStream | None] = {}
-        self._ended: OrderedDict[TaskId, ExpectedStream] = OrderedDict()
+        self._ended = FIFOCache[TaskId, ExpectedStream](MAX_ENDED)
         self._credit = CreditLimiter(parts.earnings, max_tasks=terms.max_unpaid_tasks)
         self._traces = TaskTraces()
         self._open_requests = 0
@@ -350,8 +350,6 @@ class Executor:
     def _record_finished(self, task_id: TaskId, stream: ExpectedStream | None) -> None:
         if stream is not None:
             self._ended[task_id] = stream
-        while len(self._ended) > MAX_ENDED:
-            self._ended.popitem(last=False)
 
     def _is_offered_in_its_trace(self, _guild_id: GuildId, message: Message) -> bool:
         """Return whether an offer's trace matches the one pinned for its task, if any."""

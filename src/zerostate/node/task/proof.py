@@ -1,9 +1,10 @@
 """Task evidence: receipt verification, archiving and witnessing."""
 
 import logging
-from collections import OrderedDict
 from collections.abc import Mapping
 from typing import Final, final
+
+from cachetools import FIFOCache
 
 from zerostate.clock import Clock
 from zerostate.errors import (
@@ -221,8 +222,7 @@ class Witness:
         self._guilds = guilds
         self._identity = identity
         self._clock = clock
-        self._max_seen = max_seen
-        self._seen: OrderedDict[tuple[PeerId, TaskId], str] = OrderedDict()
+        self._seen = FIFOCache[tuple[PeerId, TaskId], str](max_seen)
         peers.handle("receipt_witness", self._on_receipt)
 
     async def _on_receipt(self, message: Message) -> bytes:
@@ -241,8 +241,6 @@ class Witness:
                 f"{receipt.executor} has already signed a different receipt for "
                 f"{receipt.task_id}: {known}"
             )
-        if len(self._seen) > self._max_seen:
-            self._seen.popitem(last=False)
         statement = seal_witness(
             self._identity, sealed, seen_unix_ns=self._clock.wall_ns(), opened=receipt
         )

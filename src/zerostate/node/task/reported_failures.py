@@ -6,6 +6,8 @@ A job retries an input under a new task id, so the work is identified by its con
 import hashlib
 from typing import Final, NamedTuple, final
 
+from cachetools import FIFOCache
+
 from zerostate.errors import (
     ExecutorBusyError,
     ManifestError,
@@ -19,7 +21,6 @@ from zerostate.ids import PeerId
 from zerostate.node.storage.history import ExecutorHistory
 from zerostate.node.submission import TaskFiles
 from zerostate.node.task.report import Mismatch, is_disconnect, is_disk_refusal
-from zerostate.p2p.limits import BoundedDict
 
 MAX_FAILURES: Final = 4_096
 """Number of failed inputs that are remembered (about 2 MB); the oldest is evicted first."""
@@ -45,7 +46,7 @@ class Work(NamedTuple):
 class ReportedFailures:
     def __init__(self, history: ExecutorHistory) -> None:
         self._history: Final = history
-        self._codes: Final = BoundedDict[bytes, dict[PeerId, str]](MAX_FAILURES)
+        self._codes: Final = FIFOCache[bytes, dict[PeerId, str]](MAX_FAILURES)
 
     def add(self, work: Work, executor: PeerId, failure: ZeroStateError) -> None:
         """Remember a failure, unless it has a known cause outside the module."""

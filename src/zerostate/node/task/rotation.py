@@ -5,10 +5,11 @@ from fractions import Fraction
 from itertools import count
 from typing import Final, final
 
+from cachetools import FIFOCache
+
 from zerostate.ids import PeerId
 from zerostate.node.storage.history import MAX_EXECUTORS, ExecutorHistory
 from zerostate.node.task.bids import Bid, BidRanking
-from zerostate.p2p.limits import BoundedDict
 
 FAILURE_TOLERANCE_RATIO: Final = Fraction(1, 20)
 """Difference between the failure rates of executors that still count as equal."""
@@ -25,7 +26,7 @@ class Rotation:
     def __init__(self, history: ExecutorHistory) -> None:
         self._history: Final = history
         self._turns: Final = count(1)
-        self._last_turn: Final = BoundedDict[PeerId, int](MAX_EXECUTORS)
+        self._last_turn: Final = FIFOCache[PeerId, int](MAX_EXECUTORS)
 
     def record(self, executor: PeerId) -> None:
         """Move an executor that has received a task to the back."""

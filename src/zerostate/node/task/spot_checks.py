@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final, final
 
 import trio
+from cachetools import FIFOCache
 
 from zerostate.errors import (
     DeadlineError,
@@ -52,7 +53,6 @@ from zerostate.node.task.proof import check_receipt
 from zerostate.node.task.report import Mismatch
 from zerostate.node.tracing import record_received_receipt
 from zerostate.p2p.background import start_clean
-from zerostate.p2p.limits import BoundedDict
 
 REJECTED_PREFIX: Final = "rejected-"
 """Prefix of the archived receipt, manifest and output of a task's last mismatch."""
@@ -97,7 +97,7 @@ class SpotChecker:
         self._parts: Final = parts
         self._slots: Final = trio.Semaphore(workers)
         self._random: Final = secrets.SystemRandom().random
-        self._policies: Final = BoundedDict[tuple[str, str], CheckPolicy](MAX_POLICIES)
+        self._policies: Final = FIFOCache[tuple[str, str], CheckPolicy](MAX_POLICIES)
         self._runner: TaskRunner | None = None
         self._starting: trio.Event | None = None
         self._start_error = ""

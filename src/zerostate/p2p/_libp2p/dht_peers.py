@@ -5,6 +5,7 @@ from contextlib import suppress
 from typing import Final, final
 
 import trio
+from cachetools import FIFOCache
 from libp2p.abc import IHost, INetConn, INetwork
 from libp2p.identity.identify.pb.identify_pb2 import Identify
 from libp2p.identity.identify_push.identify_push import ID_PUSH
@@ -33,7 +34,6 @@ from zerostate.p2p._libp2p.dht_query import (
 from zerostate.p2p.background import start_clean
 from zerostate.p2p.dht_host import REPLICAS, Contact
 from zerostate.p2p.host import Host
-from zerostate.p2p.limits import BoundedDict
 
 PEER_TIMEOUT_S: Final = 2.0
 """Timeout for dialling a peer and receiving its response, or for pushing addresses.
@@ -92,7 +92,7 @@ class KadPeers(Notifee):
         self._nursery = nursery
         self._addresses = addresses
         self._connect = connect
-        self._avoided_until: BoundedDict[PeerId, float] = BoundedDict(MAX_UNRESPONSIVE)
+        self._avoided_until: FIFOCache[PeerId, float] = FIFOCache(MAX_UNRESPONSIVE)
         host.get_network().register_notifee(self)
 
     async def query(self, peer: Contact, *requests: Message) -> Message | None:

@@ -10,6 +10,7 @@ import time
 from typing import TYPE_CHECKING, Final, cast, final
 
 import trio
+from cachetools import FIFOCache
 from libp2p.abc import IHost, INetConn, INetStream
 from libp2p.peer.id import ID
 from libp2p.relay.circuit_v2.pb.circuit_pb2 import (
@@ -43,7 +44,6 @@ from zerostate.p2p._libp2p.stream import open_stream
 from zerostate.p2p.address import PeerAddress
 from zerostate.p2p.background import run_clean
 from zerostate.p2p.host import CircuitUsage, RelayLimits, RelayListener
-from zerostate.p2p.limits import BoundedDict
 
 if TYPE_CHECKING:
     from libp2p.network.connection.swarm_connection import SwarmConn
@@ -77,7 +77,7 @@ class Libp2pRelays:
         self._timeout_s = timeout_s
         self._listener: RelayListener | None = None
         self._reserved_until: dict[PeerId, float] = {}
-        self.circuits: Final[BoundedDict[PeerId, CircuitUsage]] = BoundedDict(
+        self.circuits: Final[FIFOCache[PeerId, CircuitUsage]] = FIFOCache(
             MAX_TRACKED_CIRCUITS
         )
 

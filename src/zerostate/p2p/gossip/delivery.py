@@ -7,10 +7,12 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Final, final
 
+from cachetools import FIFOCache
+
 from zerostate.errors import MessageRefusedError, OverloadedError, ZeroStateError
 from zerostate.ids import MessageId, PeerId
 from zerostate.p2p.context import PeerContext
-from zerostate.p2p.limits import BoundedDict, FairSharePool, GossipRateLimiter
+from zerostate.p2p.limits import FairSharePool, GossipRateLimiter
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.server import Continues
 from zerostate.p2p.types import Message, require_registered
@@ -160,7 +162,7 @@ class Gossip:
         self._slots = FairSharePool(context.config.max_concurrent_handlers)
         self._subscribers: dict[str, _Subscriber] = {}
         self._gaps = SequenceGaps()
-        self._rate_limited: BoundedDict[tuple[PeerId, MessageId], None] = BoundedDict(
+        self._rate_limited: FIFOCache[tuple[PeerId, MessageId], None] = FIFOCache(
             MAX_RATE_LIMITED
         )
 

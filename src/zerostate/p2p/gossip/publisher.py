@@ -4,11 +4,12 @@ import logging
 from typing import Final, final
 
 import trio
+from cachetools import FIFOCache
 
 from zerostate.errors import OverloadedError
 from zerostate.ids import MessageId, PeerId, new_message_id
 from zerostate.p2p.context import PeerContext
-from zerostate.p2p.limits import BlockingTokenBucket, BoundedDict
+from zerostate.p2p.limits import BlockingTokenBucket
 from zerostate.p2p.messages.codec import MessageCodec
 from zerostate.p2p.messages.frames import check_size
 from zerostate.p2p.messages.message import MAX_TOPIC_CHARS
@@ -40,7 +41,7 @@ class Publisher:
             burst=context.config.gossip_burst,
             max_waiting=context.config.max_gossip_queue,
         )
-        self._sequences: BoundedDict[str, int] = BoundedDict(MAX_NUMBERED_TOPICS)
+        self._sequences: FIFOCache[str, int] = FIFOCache(MAX_NUMBERED_TOPICS)
 
     async def publish(
         self,

@@ -1,9 +1,10 @@
 """Write-through cache of verified channel states."""
 
-from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, final
+
+from cachetools import LRUCache
 
 from zerostate.clock import Clock
 from zerostate.errors import (
@@ -77,8 +78,7 @@ class Ledger:
         self.totals: Final = ChannelTotals()
 
         self._clock = clock
-        self._cache: OrderedDict[ChannelId, _CacheEntry] = OrderedDict()
-        self._max_in_memory = max_in_memory
+        self._cache = LRUCache[ChannelId, _CacheEntry](max_in_memory)
         self._writes = 0
         self._being_replaced: dict[ChannelId, _CacheEntry] = {}
         """The last committed states of the channels that are being written."""
@@ -97,8 +97,6 @@ class Ledger:
             cached = self._being_replaced.get(channel_id) or await self._read(
                 channel_id
             )
-        else:
-            self._cache.move_to_end(channel_id)
         if (
             cached is None
             or cached.row.role is not role
@@ -264,8 +262,6 @@ class Ledger:
 
     def _cache_put(self, state: ChannelState, row: ChannelRow) -> "_CacheEntry":
         cached = self._cache[state.channel_id] = _CacheEntry(state, row)
-        if len(self._cache) > self._max_in_memory:
-            self._cache.popitem(last=False)
         return cached
 
     def _row(self, state: ChannelState, role: Role) -> ChannelRow:

@@ -10,13 +10,13 @@ each state.
 
 import sqlite3
 import threading
-from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, Self, TypeVar, final
 
 import trio
+from cachetools import FIFOCache
 
 from zerostate._base.group_commit import Change, GroupCommitter
 from zerostate._base.sqlite import open_database, translate_errors
@@ -71,7 +71,7 @@ class PaymentStore:
         self._tasks = BloomFilter()
         """Bloom filter of the tasks that have payments."""
 
-        self._recent: OrderedDict[TaskId, PaymentRow] = OrderedDict()
+        self._recent = FIFOCache[TaskId, PaymentRow](MAX_RECENT)
         """Cache of the most recently written payments."""
 
         self._in_flight = InFlightIndex()
@@ -172,7 +172,7 @@ class PaymentStore:
         self._in_flight.note(channel, payments, rows)
         for row in rows:
             if row.task_id in uncontended and row.task_id in known:
-                self._cache_put(row)
+                self._recent[row.task_id] = row
 
     async def save_compared(
         self, channel: ChannelRow, *payments: PaymentRow, now_unix_ns: int
@@ -272,11 +272,6 @@ class PaymentStore:
                     del self._writing[payment.task_id]
                     uncontended.add(payment.task_id)
         return uncontended
-
-    def _cache_put(self, payment: PaymentRow) -> None:
-        self._recent[payment.task_id] = payment
-        if len(self._recent) > MAX_RECENT:
-            self._recent.popitem(last=False)
 
     def _load_indexes(self, connection: sqlite3.Connection) -> None:
         for (task_id,) in connection.execute("SELECT task_id FROM payments"):

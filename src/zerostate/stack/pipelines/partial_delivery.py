@@ -1,9 +1,10 @@
 """Deduplication of retried requests that some consumers already accepted."""
 
-from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, final
+
+from cachetools import FIFOCache
 
 MAX_TRACKED: Final = 10_000
 """Maximum number of tracked requests. Clients retry within seconds."""
@@ -18,8 +19,7 @@ class DeliveryTracker:
     """
 
     def __init__(self, max_size: int = MAX_TRACKED) -> None:
-        self._max_size = max_size
-        self._delivered: OrderedDict[int, set[int]] = OrderedDict()
+        self._delivered = FIFOCache[int, set[int]](max_size)
 
     @contextmanager
     def track(self, request: bytes) -> Iterator[set[int]]:
@@ -35,6 +35,4 @@ class DeliveryTracker:
         except BaseException:
             if delivered:
                 self._delivered[hash(request)] = delivered
-                if len(self._delivered) > self._max_size:
-                    self._delivered.popitem(last=False)
             raise

@@ -5,6 +5,8 @@ from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Final, final
 
+from cachetools import FIFOCache
+
 from zerostate.clock import Clock, SystemClock
 from zerostate.stack.otlp import decode_protobuf
 from zerostate.stack.otlp.running_reports import SpanKey
@@ -102,7 +104,7 @@ class RunningSpans:
         """Incremented whenever a span is added, ended or removed."""
         self._entries: OrderedDict[SpanKey, SpanReport] = OrderedDict()
         self._traces: dict[bytes, dict[bytes, SpanReport]] = {}
-        self._finished: OrderedDict[SpanKey, None] = OrderedDict()
+        self._finished = FIFOCache[SpanKey, None](MAX_FINISHED_KEYS)
         self._bytes = 0
         self._next_eviction_ns = 0
 
@@ -158,8 +160,6 @@ class RunningSpans:
         for key in keys:
             self.remove(key)
             self._finished[key] = None
-            if len(self._finished) > MAX_FINISHED_KEYS:
-                self._finished.popitem(last=False)
 
     def remove(self, key: SpanKey) -> None:
         self.revision += self._discard(key)

@@ -4,19 +4,18 @@ An entry is valid while its segments are stored. Sealing, compaction and deletio
 new segments and late spans arrive in new ones, so nothing has to be invalidated.
 """
 
-from collections import OrderedDict
+from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import accumulate, islice, takewhile
-from threading import Lock
 from typing import Any, Final, NamedTuple, TypeVar, final
 from weakref import ref
 
 import numpy as np
 import pyarrow as pa
-from typing_extensions import override
 
-from zerostate._base.caches import Cache
+from zerostate._base.caches import LruCache
 from zerostate.stack.store.segments.format.segment import Segment
 
 MAX_CACHED_BYTES: Final = 48 * 10**6
@@ -36,60 +35,34 @@ _Value = TypeVar("_Value")
 class _Entry(NamedTuple):
     segments: tuple[ref[Segment], ...]
     value: Any
-    size_bytes: int
 
 
 @final
-class PartialCache(Cache):
+class PartialCache:
     """An LRU cache. Thread-safe; concurrent misses may repeat a computation."""
 
     def __init__(self, max_bytes: int = MAX_CACHED_BYTES) -> None:
-        self._max_bytes = self._free_bytes = max_bytes
-        self._entries: OrderedDict[Hashable, _Entry] = OrderedDict()
-        self._lock = Lock()
-        self._has_orphans = False
-        super().__init__()
-
-    @property
-    @override
-    def used_bytes(self) -> int:
-        return self._max_bytes - self._free_bytes
+        self._entries: LruCache[Hashable, _Entry] = LruCache(max_bytes)
+        self._orphans: deque[Hashable] = deque()
+        """Keys of entries that have lost a segment. A finaliser must not take a lock."""
 
     def get(self, key: Hashable) -> tuple[list[Segment | None], Any] | None:
         """Return an entry's value, and its segments, with None for those that are gone."""
-        with self._lock:
-            if (entry := self._entries.get(key)) is None:
-                return None
-            self._entries.move_to_end(key)
+        if (entry := self._entries.get(key)) is None:
+            return None
         return [segment() for segment in entry.segments], entry.value
 
     def put(
         self, key: Hashable, segments: Iterable[Segment], value: object, size_bytes: int
     ) -> None:
-        references = tuple(ref(segment, self._on_orphan) for segment in segments)
-        entry = _Entry(references, value, size_bytes + _ENTRY_BYTES)
-        with self._lock:
-            stale = {key} if key in self._entries else set()
-            if self._has_orphans:
-                self._has_orphans = False
-                stale.update(
-                    each
-                    for each, old in self._entries.items()
-                    if not all(segment() for segment in old.segments)
-                )
-            self._free_bytes += sum(self._entries.pop(k).size_bytes for k in stale)
-            self._entries[key] = entry
-            self._free_bytes -= entry.size_bytes
-        self.shrink(self._max_bytes)
+        def on_orphan(_reference: ref[Segment]) -> None:
+            self._orphans.append(key)
 
-    @override
-    def shrink(self, max_bytes: int) -> None:
-        with self._lock:
-            while self.used_bytes > max_bytes:
-                self._free_bytes += self._entries.popitem(last=False)[1].size_bytes
-
-    def _on_orphan(self, _reference: ref[Segment]) -> None:
-        self._has_orphans = True
+        while self._orphans:
+            with suppress(IndexError):  # Another thread may have taken the last one.
+                self._entries.discard(self._orphans.popleft())
+        references = tuple(ref(segment, on_orphan) for segment in segments)
+        self._entries.put(key, _Entry(references, value), size_bytes + _ENTRY_BYTES)
 
     def tables(
         self,
