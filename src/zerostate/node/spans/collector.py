@@ -89,7 +89,7 @@ class Collector:
         """The peers that share this peer's backend and host."""
 
         self.names: MutableMapping[PeerId, str] = {}
-        self._outdated: BoundedDict[PeerId, None] = BoundedDict(MAX_PEERS)
+        self._outdated: FIFOCache[PeerId, None] = FIFOCache(MAX_PEERS)
         self.comparisons: BackendComparisons | None = None
         self.lost: Final = LostSpans(self._resource_of, counts)
 
