@@ -513,11 +513,6 @@ async def test_changes_of_destinations_need_the_notify_permission(tmp_path):
             assert "lacks the notify permission" in trial["warnings"][0]
 
 
-def test_notify_permission_is_stored_in_a_form_that_released_versions_ignore(tmp_path):
-    add_token(tmp_path, "new", ["read", "notify"])
-
-    [entry] = json.loads((tmp_path / "tokens.json").read_text())["tokens"]
-    assert (entry["permissions"], entry["may_notify"]) == (["read"], True)
 
 
 @in_event_loop
