@@ -23,3 +23,17 @@ def section(heading: str) -> str:
 def first_column(heading: str) -> set[str]:
     """Return the code spans in the first column of a section's tables."""
     return set(re.findall(r"^\| `([\w.<>]+)`", section(heading), flags=re.MULTILINE))
+
+
+def undescribed_fields(heading: str, proto: str, message: str) -> list[str]:
+    """Return the fields of `message` that neither have a comment nor occur in the section.
+
+    The section must link to `proto`, which is a path in the package.
+    """
+    text, link = section(heading), f"../../src/zerostate/{proto}"
+    assert f"({link})" in text
+    schema = (DOCUMENT.parent / link).read_text()
+    body = schema.partition(f"message {message} {{")[2].partition("\n}")[0]
+    fields = re.findall(r"^  [\w<>, ]+ (\w+) = \d+;(.*)", body, flags=re.MULTILINE)
+    assert fields
+    return [name for name, comment in fields if not comment and f"`{name}`" not in text]

@@ -12,7 +12,7 @@ from interop.protocol_document import (
     DOCUMENT,
     first_column,
     machine_readable,
-    section,
+    undescribed_fields,
 )
 from zerostate.errors import PeerLostError
 from zerostate.evidence.identity import Identity
@@ -167,11 +167,7 @@ def test_every_registered_type_is_documented_with_vector():
 
 
 def test_every_message_field_is_documented():
-    declared = (ROOT / "src/zerostate/p2p/wire.proto").read_text()
-    fields = re.findall(r"^  [\w<>, ]+ (\w+) = (\d+);", declared, flags=re.MULTILINE)
-    shown = re.findall(r"^\| (\d+) \| `(\w+)`", section("Message"), re.MULTILINE)
-
-    assert shown == [(number, field) for field, number in fields]
+    assert undescribed_fields("Message", "p2p/wire.proto", "Message") == []
 
 
 def test_every_rejection_reason_is_documented():

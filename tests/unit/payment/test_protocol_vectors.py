@@ -1,12 +1,9 @@
 """The "Channel states" section of docs/reference/protocol.md, checked against the code."""
 
-import re
-
 import pytest
 
-from interop.protocol_document import machine_readable, section
+from interop.protocol_document import machine_readable, section, undescribed_fields
 from zerostate.errors import EvidenceError
-from zerostate.evidence import channel_pb2
 from zerostate.evidence.channel import decode_state, verify_cosigned
 from zerostate.evidence.channel_update import (
     MAX_AMOUNT,
@@ -82,16 +79,9 @@ def test_batch_message_vector_contains_batch_state():
     assert message["seed"] == state["payer"]["seed"]
 
 
-def test_documented_fields_match_protobuf_schema():
-    text = section("Channel states")
-    documented = re.findall(r"^\| (\d+) \| `(\w+)`", text, flags=re.MULTILINE)
-
-    assert documented == [
-        (str(field.number), field.name)
-        for field in channel_pb2.SignedState.DESCRIPTOR.fields
-    ]
-    for field in channel_pb2.TaskPayment.DESCRIPTOR.fields:
-        assert f"`{field.name}` ({field.number})" in text
+@pytest.mark.parametrize("message", ["SignedState", "TaskPayment"])
+def test_every_field_of_a_state_is_documented(message):
+    assert undescribed_fields("Channel states", "evidence/channel.proto", message) == []
 
 
 def test_documented_limits_match_code():
