@@ -1,4 +1,9 @@
-"""Cooperative and unilateral channel close."""
+"""Cooperative and unilateral channel close.
+
+If a channel closes while a payment is unacknowledged, the payer requests the payee's
+signature, and challenges with that state. If the channel settles without the payment,
+the next `pay` call makes it on another channel.
+"""
 
 import logging
 from dataclasses import replace

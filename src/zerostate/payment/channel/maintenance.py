@@ -1,4 +1,12 @@
-"""Background channel maintenance: resume, expire, dispute and settle."""
+"""Background channel maintenance: resume, expire, dispute and settle.
+
+The payer closes a channel after `ttl_s`, and a payee that is owed money does so three
+minutes later. Deadlines pass by the chain's time, so a wrong local clock closes
+nothing.
+
+If the payer does not submit the final state, the payee does so after 60 s. A channel
+that is proposed but never funded is discarded after an hour.
+"""
 
 import logging
 from dataclasses import dataclass

@@ -3,6 +3,9 @@
 A payment that fits no open channel opens a new one. All other channels to that payee
 are then closed, except the one with the highest balance, and any with an unfinished
 payment.
+
+Used-up channels are replaced, not topped up. If the payee does not sign the close
+within ten minutes, the payer closes unilaterally.
 """
 
 from contextlib import suppress

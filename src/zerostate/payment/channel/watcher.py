@@ -1,4 +1,8 @@
-"""Background loop that follows the chain and schedules channel maintenance."""
+"""Background loop that follows the chain and schedules channel maintenance.
+
+The chain is followed until the latest settlement is 256 blocks deep. Events can be
+missed or undone, so the contract's state is also polled.
+"""
 
 import logging
 from collections import Counter

@@ -1,4 +1,9 @@
-"""The error groups that an incident explains, which need no notification of their own."""
+"""The error groups that an incident explains, which need no notification of their own.
+
+The notification of an error group waits 45 s, in case an incident opens that explains
+the error. Such an error is reported by itself only if it recurs outside an incident
+within 24 hours.
+"""
 
 from collections.abc import Sequence
 from typing import Final

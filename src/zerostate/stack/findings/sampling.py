@@ -1,4 +1,7 @@
-"""The traces of a minute that are analysed for findings, chosen from its requests."""
+"""The traces of a minute that are analysed for findings, chosen from its requests.
+
+The sample has one trace per 400 spans and at most 40, and the slowest requests.
+"""
 
 import math
 from collections.abc import Iterator, Mapping

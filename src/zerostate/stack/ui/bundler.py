@@ -2,6 +2,17 @@
 
 Each module is wrapped in a function that runs on first import. Only its import and
 export statements are rewritten.
+
+They are found with regular expressions, so the modules may use only these forms:
+
+- `import { a, b as c } from "./x.js";` at the start of a line, with a relative path in
+  double quotes;
+- `import name from "./x.js";` for the default export of a vendored library;
+- `import("./x.js")`, not directly followed by a dot, which marks a JSDoc type;
+- `export` before `function`, `async function`, `class`, or a `const` with one name.
+
+`import *`, `export default`, `export let`, re-exports, top-level `await` and import
+cycles are not supported.
 """
 
 import re

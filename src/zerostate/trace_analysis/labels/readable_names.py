@@ -1,6 +1,8 @@
 """The display form of routes and SQL statements. Ids, links and queries use the recorded form.
 
 ``make docs`` writes `RULES` to the web UI, so their patterns must also be valid in JavaScript.
+
+For example, ``GET devices/<int:pk>/`` is shown as ``GET /devices/{pk}/``.
 """
 
 import re

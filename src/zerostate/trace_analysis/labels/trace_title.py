@@ -1,4 +1,7 @@
-"""The title of a trace: the operation or route of its request, and the outcome."""
+"""The title of a trace: the operation or route of its request, and the outcome.
+
+If a proxy's span has no route, the title uses a route that serves the proxy's path.
+"""
 
 import re
 from collections import Counter

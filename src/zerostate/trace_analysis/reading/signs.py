@@ -5,6 +5,10 @@ A store cannot apply the model of a request in SQL. It can list the distinct com
 and reads it like any other. The model then needs to read only the traces that have a sign.
 
 A rule that reads another attribute to fail or reject a span needs a feature here.
+A property test checks that.
+
+The store finds a short condition for the combinations that have a sign, such as
+``span.status = "500"``.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -2,6 +2,12 @@
 
 Test code is a file in a directory ``test`` or ``tests``, or one named ``test_*.py``,
 ``*_test.py``, ``tests.py``, ``conftest.py`` or ``factories.py``.
+
+In a recorded run, client and producer spans get up to 16 frames of the application in
+``code.stacktrace``, and an id for each execution of their functions in
+``code.invocations``. The pytest plugin marks the call phase with the events
+``test.body.start`` and ``test.body.end``; it is empty for a Hypothesis test, whose
+examples are random. ``test.code.hash`` and ``test.application.hash`` reveal edits.
 """
 
 import re

@@ -1,4 +1,8 @@
-"""The differences between two runs, and which of them are regressions."""
+"""The differences between two runs, and which of them are regressions.
+
+Findings are matched by kind and family, so that an existing N+1 query does not become
+new when a column is added.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping

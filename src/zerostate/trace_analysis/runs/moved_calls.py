@@ -1,4 +1,8 @@
-"""The calls that move between tests, because whichever runs first fills a cache, or refreshes it."""
+"""The calls that move between tests, because whichever runs first fills a cache, or refreshes it.
+
+A statement that the base never ran is never a moved call, unless it reads Django's
+cached content types or sites.
+"""
 
 import re
 from collections import Counter, defaultdict

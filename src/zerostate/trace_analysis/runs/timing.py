@@ -1,4 +1,9 @@
-"""The subsystems on which a test or endpoint spends more or less time. Needs NumPy."""
+"""The subsystems on which a test or endpoint spends more or less time. Needs NumPy.
+
+A median is reported if it changes by a factor of 2, by 20 ms and by a quarter of the
+operation's time. A test runs only once, so it is listed only if its time changes
+tenfold, to or from at least 1 s.
+"""
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping

@@ -1,4 +1,9 @@
-"""Estimation of the clock skew between the hosts of a trace."""
+"""Estimation of the clock skew between the hosts of a trace.
+
+The estimate assumes symmetric network latency and is at most twice the proven skew. It
+applies to all spans of the host in that trace; if no single offset fits, none is
+applied.
+"""
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence

@@ -1,4 +1,8 @@
-"""The delivery of the queued notifications to one destination."""
+"""The delivery of the queued notifications to one destination.
+
+A failing destination is retried with a backoff of 1 to 30 s, or after its
+``Retry-After``. After a permanent rejection, the backoff is 1 to 30 minutes.
+"""
 
 import logging
 from bisect import bisect

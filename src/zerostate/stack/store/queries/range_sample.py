@@ -4,6 +4,10 @@ Reading one span costs nearly as much as reading all that are stored with it. A 
 therefore counts both groups per slice of time, a few slices are chosen in proportion to
 these counts, and spans are drawn at random within them. Both groups share the slices, so
 that an attribute that merely changes over time does not distinguish them.
+
+Slices that hold a large share of either group are preferred: if all failures of a day
+fall into one minute, that minute is read. Spans are weighted by the inverse of their
+probability of being drawn.
 """
 
 import math

@@ -4,6 +4,9 @@ An alarm may rest on a few failures, whose share is far from the true one. The s
 or rejected requests is therefore estimated from the whole change so far. Other changes keep the
 share of their alarm: a busy host delays some requests long after a fault, and an estimate that
 included them would keep the change open.
+
+About 6 successes end a total outage, and about 30 a fault of every fourth request.
+Failures also end if the service responds at a new address; see `replacements`.
 """
 
 import math

@@ -1,6 +1,8 @@
 """The detection of services that stop receiving requests, and of periodic jobs that miss runs.
 
 Every unusually long gap is recorded. The package `holds` decides whether it is an outage.
+
+A service with a request every 5 s counts as silent after 100 s.
 """
 
 import math

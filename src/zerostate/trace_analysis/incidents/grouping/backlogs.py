@@ -1,4 +1,15 @@
-"""The faults of workers: backlogs in their queues, and what the workers did meanwhile."""
+"""The faults of workers: backlogs in their queues, and what the workers did meanwhile.
+
+The blame depends on what the workers did:
+
+- If they ran no job for half of the backlog, the service has `stopped`.
+- If they continued, except the instances that later consumed the late messages, those
+  instances are blamed.
+- If they newly spent most of their time on one operation, the service is blamed, with
+  the reason `job`.
+- If they fell behind in several queues, the service is blamed, and if in one, the
+  queue.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace

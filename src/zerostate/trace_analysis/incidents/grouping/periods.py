@@ -2,6 +2,11 @@
 
 On a noisy host some latency is always abnormal, so detection cannot date a fault. These periods
 do, and each is diagnosed by itself.
+
+A period ends when requests to the same operations are healthy again; a time without
+requests does not end it. It also ends where the harm abruptly grows or shrinks
+fourfold. If queries take 240 ms instead of 80 ms for an hour, and 3 s for two minutes
+of it, those minutes are a period of their own.
 """
 
 import math

@@ -1,4 +1,8 @@
-"""The limits of holds: an anomaly is reported if it is worse than its harmless explanation allows."""
+"""The limits of holds: an anomaly is reported if it is worse than its harmless explanation allows.
+
+If a nightly backup usually slows 100 requests, its hold does not cover a night with
+over 200 slow ones.
+"""
 
 import math
 from enum import IntEnum

@@ -1,4 +1,8 @@
-"""The rules that decide whether slow or failed calls between peers are a fault, and whose."""
+"""The rules that decide whether slow or failed calls between peers are a fault, and whose.
+
+If most executors behind one relay share a delay, the relay is blamed. The reason is the
+error that the requester recorded.
+"""
 
 from collections.abc import Sequence
 from dataclasses import replace

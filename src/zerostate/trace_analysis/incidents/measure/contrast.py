@@ -1,4 +1,8 @@
-"""The search for the values, such as a version or two hosts, that the affected requests have."""
+"""The search for the values, such as a version or two hosts, that the affected requests have.
+
+Requests without an attribute are omitted from its comparison, because a request that
+fails early may never have recorded it.
+"""
 
 import math
 from typing import Final, NamedTuple

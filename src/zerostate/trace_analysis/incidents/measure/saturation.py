@@ -1,4 +1,7 @@
-"""The resources that were saturated in the processes, pods and hosts that served requests."""
+"""The resources that were saturated in the processes, pods and hosts that served requests.
+
+A disk that stays 99 % full explains nothing, but one that goes from 99 to 100 % does.
+"""
 
 import re
 from collections import defaultdict

@@ -1,4 +1,13 @@
-"""The histograms from which anomalies are detected, for each operation, callee and time step."""
+"""The histograms from which anomalies are detected, for each operation, callee and time step.
+
+If an upgrade changes the outcomes or names of requests, the stored spans are summarised
+again. Summaries whose spans have expired become *obsolete*, and are no baseline for
+failures.
+
+Counts include sampling weights. Rare operations share one series. A busy step is
+sampled by trace, with a share for each entry operation, so that a batch job cannot
+displace a quiet service.
+"""
 
 import math
 from collections import defaultdict

@@ -1,4 +1,9 @@
-"""The dependency that an error names, or whose driver raised it. Many drivers record no span for a connection."""
+"""The dependency that an error names, or whose driver raised it. Many drivers record no span for a connection.
+
+The cause is the message broker if sending fails with a connection error, or inside a
+known client library. If the workers do not resume when sending succeeds again, their
+stop is a separate incident.
+"""
 
 import re
 from collections import Counter, defaultdict

@@ -2,6 +2,10 @@
 
 A lookup in a Parquet file decodes every column of a row group, whatever the number of
 matching rows. In a decoded table it costs a twentieth of that.
+
+Simple lookups in cached segments bypass DuckDB. If the cache evicted the least recently
+used segment instead of the oldest, nearly every lookup in a large store would decode an
+entire segment.
 """
 
 from collections.abc import Collection, Iterable, Sequence

@@ -1,4 +1,9 @@
-"""Selection of segments for retention and compaction."""
+"""Selection of segments for retention and compaction.
+
+Once a minute, adjacent small segments are merged, and expired ones deleted. A segment
+expires with its newest span, so only segments of similar age are merged: with
+``--keep 10d``, those of the same day. Size limits never delete the newest segment.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple

@@ -1,4 +1,9 @@
-"""The write path for one signal: write-ahead log, memtables and segments."""
+"""The write path for one signal: write-ahead log, memtables and segments.
+
+At most four memtables exist. If flushing falls behind, writers wait for up to 2 seconds
+and then receive a retryable error. A request that would wait more than 5 seconds to be
+decoded is rejected likewise.
+"""
 
 import asyncio
 import logging
