@@ -189,17 +189,9 @@ def test_runtime_lock_is_subset_of_full_lock() -> None:
     )
 
 
+def test_span_reference_lists_exactly_the_registered_spans() -> None:
+    reference = (DOCS / "reference" / "span-reference.md").read_text()
 
+    listed = set(re.findall(r"^## `([^`]+)`", reference, flags=re.MULTILINE))
 
-def test_task_reference_lists_exactly_the_registered_spans() -> None:
-    reference = (ROOT / "docs" / "network" / "tasks.md").read_text()
-    section = reference.partition("## Spans of a task")[2].partition("\n## ")[0]
-    listed = set(
-        re.findall(
-            r"`((?:job|task|p2p|guild|execution|payment)\.[\w.<>]+|<phase>)`", section
-        )
-    )
-    registered = {re.sub(r"\{(\w+)\}", r"<\1>", span.name) for span in REGISTERED}
-    network_spans = {name for name in registered if not name.startswith("telemetry.")}
-
-    assert listed - {"task.id", "guild.id"} == network_spans
+    assert listed == {span.name for span in REGISTERED}
