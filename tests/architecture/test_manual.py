@@ -38,7 +38,11 @@ def test_every_page_belongs_to_a_section() -> None:
 def test_options_in_the_prose_of_guides_are_in_the_reference() -> None:
     option = re.compile(r"--[a-z][\w-]*")
     known = set(OTHER_OPTIONS)
-    for name in ("reference/cli.md", "start/trace-your-program.md", "instrument/pytest.md"):
+    for name in (
+        "reference/cli.md",
+        "start/trace-your-program.md",
+        "instrument/pytest.md",
+    ):
         known.update(option.findall((DOCS / name).read_text()))
 
     unknown = [

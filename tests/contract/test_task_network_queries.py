@@ -123,7 +123,7 @@ _TASKS = peer(
 def _pages(query_store, limit=10, **params):
     async def read(reader):
         pages, query = [], TraceQuery(operation="task.run", limit=limit)
-        reader, clock = reader, FakeClock()
+        clock = FakeClock()
         retried = RetriedAttempts(JobsApi(reader, clock, RunningSpans(clock)))
         while not pages or query.after:
             matches = await task_search.find_finished(

@@ -194,7 +194,7 @@ class _UnbanResult(Struct, frozen=True):
 
 def peers_and_bans(response: Mapping[str, object], now_unix_ns: int) -> Iterator[str]:
     listing = parse_response(_Peers, response, "a list of peers")
-    # A node of an earlier release reports neither names nor warnings.
+    # A node of release 0.8.0 reports neither names nor warnings.
     names = parse_optional(dict[str, str], response.get("peer_names")) or {}
     yield from _peers(listing.peers, listing.count, names)
     for warning in parse_optional(list[str], response.get("warnings")) or ():

@@ -131,13 +131,11 @@ def incident_lines(
         yield from _lines(incident)
     if is_current and not response["incidents"]:
         yield "no incidents"
-    # Releases up to 0.4.0 report no holds, which does not mean that there are none.
-    if "holds" in response:
-        yield from hold_lines(
-            response["holds"], with_ended=with_ended_holds, ended_option=holds_option
-        )
-    elif with_ended_holds:
-        yield "This stack does not report holds; upgrade it to list them."
+    yield from hold_lines(
+        response.get("holds", []),
+        with_ended=with_ended_holds,
+        ended_option=holds_option,
+    )
     for each in response["deployments"]:
         verb = "rolled back" if each["rollback"] else "deployed"
         verb += f" in {each['environment']}" if each["environment"] else ""

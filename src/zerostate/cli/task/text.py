@@ -175,7 +175,6 @@ def state_line(response: Response) -> Line:
 
 def list_lines(response: Response) -> Iterator[str]:
     tasks = parse_response(_Tasks, response, "a list of tasks").tasks
-    # Older nodes do not report the tasks that they execute.
     executing = parse_response(
         list[_Executing], response.get("executing", []), "a list of tasks"
     )

@@ -104,8 +104,8 @@ class StackConfig:
     """Accept spans from remote hosts without a token."""
 
     open_all: bool = False
-    """Require no more tokens than on loopback, whatever the address of a port. Deletion is
-    then limited to clients on loopback. `requires_tokens` takes precedence."""
+    """Require no more tokens than on loopback, whatever the address of a port.
+    `requires_tokens` takes precedence."""
 
     in_container: bool = False
     """Whether ``--host auto`` found a container, so that advice refers to its engine."""

@@ -85,10 +85,9 @@ def test_holds_option_lists_ended_holds_without_a_deadline(command):
     ]
 
 
-def test_holds_option_distinguishes_no_holds_from_an_older_stack(command):
+def test_holds_option_says_that_there_are_none(command):
     assert command(holds=[]) == command() == ["no incidents"]
     assert command("--holds", holds=[]) == ["no incidents", "no holds"]
-    assert "does not report holds" in command("--holds")[-1]
 
 
 def test_json_has_all_holds(command):

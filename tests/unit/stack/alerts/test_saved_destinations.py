@@ -513,8 +513,6 @@ async def test_changes_of_destinations_need_the_notify_permission(tmp_path):
             assert "lacks the notify permission" in trial["warnings"][0]
 
 
-
-
 @in_event_loop
 async def test_signed_in_user_changes_destinations_only_as_notify_user(tmp_path):
     async with started(tmp_path) as stack:

@@ -242,8 +242,6 @@ function suspectsCard(job) {
       { class: "hint" },
       "To run them on other executors, repeat ",
       h("code", {}, "zerostate task map"),
-      " with ",
-      h("code", {}, "--redo-suspect"),
       ".",
     ),
   );
