@@ -53,11 +53,7 @@ def cut_into_periods(
 ) -> Iterator[list[Symptom]]:
     """Split affected requests into stretches of time with a similar delay or error, and yield each."""
     delays, failures = list[Symptom](), list[Symptom]()
-    waits = [
-        each
-        for each in symptoms
-        if each.series.signal is Signal.QUEUE and not is_of_network(timeline, each)
-    ]
+    backlogs = _Backlogs(timeline, symptoms)
     for each in symptoms:
         if is_of_network(timeline, each):
             # The checks of a peer show directly when each of its faults ended.
@@ -65,7 +61,7 @@ def cut_into_periods(
         elif each.effect is Effect.SILENT:
             yield [each]
         elif each.series.signal is Signal.QUEUE:
-            yield from ([part] for part in _backlogs(timeline, each, waits))
+            yield from ([part] for part in backlogs.split(each))
         else:
             (delays if each.effect in DELAYS else failures).append(each)
     for period in _periods(timeline, delays):
@@ -76,21 +72,36 @@ def cut_into_periods(
     yield from _periods(timeline, failures)
 
 
-def _backlogs(
-    timeline: Timeline, symptom: Symptom, waits: Sequence[Symptom]
-) -> list[Symptom]:
-    """Split the late messages of a queue wherever its workers had caught up.
+class _Backlogs:
+    """The late messages of all queues, with the workers that consume them."""
 
-    A rarely used queue cannot show that, so all `waits` for the same workers decide.
-    """
-    workers = set(consumers(timeline, symptom))
-    alike = [e for e in waits if e is symptom or workers & {*consumers(timeline, e)}]
-    cuts_s = _drained_s(timeline, Loss(alike))
-    numbers = np.searchsorted(cuts_s, symptom.rows["start_s"])
-    return [
-        replace(symptom, rows=symptom.rows[numbers == each])
-        for each in np.unique(numbers)
-    ]
+    def __init__(self, timeline: Timeline, symptoms: Sequence[Symptom]) -> None:
+        self._timeline = timeline
+        self._waits = [
+            (each, frozenset(consumers(timeline, each)))
+            for each in symptoms
+            if each.series.signal is Signal.QUEUE and not is_of_network(timeline, each)
+        ]
+        self._cuts_s: dict[frozenset[str], list[float]] = {}
+
+    def split(self, symptom: Symptom) -> list[Symptom]:
+        """Split the late messages of a queue wherever its workers had caught up."""
+        numbers = np.searchsorted(self._caught_up_s(symptom), symptom.rows["start_s"])
+        return [
+            replace(symptom, rows=symptom.rows[numbers == each])
+            for each in np.unique(numbers)
+        ]
+
+    def _caught_up_s(self, symptom: Symptom) -> list[float]:
+        # A rarely used queue cannot show these times, so all queues of its workers decide.
+        workers = frozenset(consumers(self._timeline, symptom))
+        if not workers:
+            return _drained_s(self._timeline, Loss([symptom]))
+        # One worker may serve hundreds of queues.
+        if workers not in self._cuts_s:
+            alike = [each for each, own in self._waits if workers & own]
+            self._cuts_s[workers] = _drained_s(self._timeline, Loss(alike))
+        return self._cuts_s[workers]
 
 
 @rule

@@ -220,14 +220,9 @@ def _members(timeline: Timeline, change: Change) -> list[Symptom]:
     """Return each operation and dependency that a change affects, with its abnormal and healthy rows."""
     track, limits = change.track, dict(change.limits)
     is_whole = track.series.signal is Signal.REQUEST
-    levels = {}
-    for source, code in sorted(timeline.sources.items()):
-        is_request = is_whole and source.signal is Signal.OWN
-        series = source._replace(signal=Signal.REQUEST) if is_request else source
-        if track.covers(series):
-            levels[code] = limits.get(series, change.level)
     members, totals = [], []
-    for code, level in sorted(levels.items()):
+    for code, covered in sorted(timeline.covered_by(track).items()):
+        level = limits.get(covered, change.level)
         rows = as_requests(timeline.of(code)) if is_whole else timeline.of(code)
         signal = Signal.REQUEST if is_whole else timeline.series[code].signal
         is_valid, values = measured(rows, signal, track.effect)

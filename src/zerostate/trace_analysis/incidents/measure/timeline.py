@@ -2,7 +2,7 @@
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
 from typing import final
 
@@ -16,6 +16,7 @@ from zerostate.trace_analysis.incidents.measure.charges import (
 )
 from zerostate.trace_analysis.incidents.measure.due_times import scheduled_delays_s
 from zerostate.trace_analysis.incidents.measure.summaries import concatenate
+from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track, tracks_of
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     EXPORT_DELAY_S,
     MIN_AFFECTED,
@@ -149,6 +150,7 @@ class Timeline:
         self.codes = {each: code for code, each in enumerate(self.series)}
         new_codes = encode(series, self.codes)
         self.sources = dict(zip(charges.series, new_codes.tolist(), strict=True))
+        self._covered: dict[tuple[Effect, bool], dict[Track, dict[int, Series]]] = {}
         self.display_names = shown
         codes = new_codes[charges.rows["series"]]
         delays_s = _delays_s(charges)
@@ -171,6 +173,21 @@ class Timeline:
                 rows["request"][unanswered], np.uint64(0)
             )[at]
         self._join_messages(delays_s[order])
+
+    def covered_by(self, track: Track) -> Mapping[int, Series]:
+        """Return the code of each series that a track tests, with its name in the track."""
+        is_whole = track.series.signal is Signal.REQUEST
+        key = track.effect, is_whole
+        if key not in self._covered:
+            covered = self._covered[key] = defaultdict(dict)
+            for source, code in sorted(self.sources.items()):
+                is_request = is_whole and source.signal is Signal.OWN
+                series = (
+                    source._replace(signal=Signal.REQUEST) if is_request else source
+                )
+                for each in tracks_of(series, track.effect):
+                    covered[each][code] = series
+        return self._covered[key].get(track, {})
 
     def indexes(self, code: int) -> Array:
         return np.arange(*self._bounds[code : code + 2])
