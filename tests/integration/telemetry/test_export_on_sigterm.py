@@ -38,7 +38,11 @@ KILLED = -signal.SIGTERM
 
 ENDINGS = {
     "default action": ("record(); terminate()", KILLED),
-    "hangup": ("record(); signal.raise_signal(1)", -1),
+    # Under nohup, the program would inherit an ignored signal.
+    "hangup": (
+        "signal.signal(1, signal.SIG_DFL); record(); signal.raise_signal(1)",
+        -1,
+    ),
     "earlier handler": ("signal.signal(15, leave); record(); terminate()", 7),
     "later handler": ("record(); signal.signal(15, leave); terminate()", 7),
     "ignored": ("signal.signal(15, signal.SIG_IGN); record(); terminate()", 0),

@@ -190,11 +190,16 @@ def test_invalid_node_setting_is_rejected(tmp_path, name, value):
 @pytest.mark.parametrize(
     "name", ["loop_stuck_after_s", "export_delay_s", "heartbeat_interval_s"]
 )
-@pytest.mark.parametrize("number", ["1e400", "NaN", "-Infinity"])
+@pytest.mark.parametrize("number", ["Infinity", "NaN", "-Infinity"])
 def test_non_finite_duration_is_rejected(tmp_path, name, number):
     text = f'{{"service_name": "a", "data_dir": "x", "{name}": {number}}}'
     with pytest.raises(ConfigError, match=f"^{name}: "):
         load(tmp_path, text)
+
+
+def test_number_beyond_the_range_of_floats_is_rejected(tmp_path):
+    with pytest.raises(ConfigError, match=r"Number too big .*at line 2"):
+        load(tmp_path, '{"service_name": "a",\n"export_delay_s": 1e400}')
 
 
 def test_layer_error_uses_config_file_key(tmp_path):

@@ -28,7 +28,7 @@ from zerostate.stack.findings.tally import (
 )
 from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.selection.fitting import fitting_sample
+from zerostate.stack.selection.fitting import LARGE_TRACES, fitting_sample
 from zerostate.stack.selection.trace_sample import (
     MAX_READ_SPANS,
     Window,
@@ -39,6 +39,7 @@ from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import OperationMetrics, Reader, StoredSpan, Trace
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.capabilities.analysis import Analysis, Sample, TraceSize
+from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, attempt
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.trace_analysis.findings.detectors import DROPPED_SPANS, SLOW_QUERY_NS
@@ -162,6 +163,7 @@ class FindingRanker:
         if not omits_slowest:
             other_ids = slowest + other_ids
         sizes = await self._analysis.sizes(sample.trace_ids + other_ids)
+        _report_large_traces(sizes)
         sampled, others = [
             await self._tallies(within_budget(ids, sizes, MAX_READ_SPANS))
             for ids in (sample.trace_ids, other_ids)
@@ -240,6 +242,16 @@ async def tallies_of(
             traces = await fitting_sample(analysis, batch)
             tallies |= await asyncio.to_thread(analyse, traces)
     return tallies
+
+
+def _report_large_traces(sizes: Mapping[bytes, TraceSize]) -> None:
+    large = [key for key, size in sizes.items() if size.span_count > MAX_READ_SPANS]
+    if large:
+        report_omission(
+            LARGE_TRACES,
+            f"traces with more than {MAX_READ_SPANS:,} spans are too large to analyse,"
+            f" such as {large[0].hex()}",
+        )
 
 
 def _slowest(rows: Iterable[OperationMetrics], known: set[bytes]) -> list[bytes]:

@@ -21,6 +21,9 @@ from zerostate.stack.store.context.result_memory import (
     reserved_bytes,
 )
 
+LARGE_TRACES: Final = "large traces"
+"""The cause of the omission of traces that are too large to analyse."""
+
 _TRACES_BYTES: Final = MAX_RESULT_BYTES // 2
 _PAGE_BYTES: Final = MAX_RESULT_BYTES // 4
 
@@ -52,7 +55,7 @@ async def fitting_sample(
     """Like `fitting_traces`, but mark the response as partial if a trace is missing."""
     traces = await fitting_traces(analysis, trace_ids)
     if traces.keys() < set(trace_ids):
-        report_omission("large traces", "some traces were too large to be analysed")
+        report_omission(LARGE_TRACES, "some traces were too large to be analysed")
     return traces
 
 

@@ -22,9 +22,10 @@ from zerostate.stack.derived.request_counts import View
 from zerostate.stack.findings.ranking import FindingRanker, findings_of_trace
 from zerostate.stack.findings.tally import StoredTally, Tally
 from zerostate.stack.incidents.explained_findings import explaining_incident
+from zerostate.stack.selection.fitting import LARGE_TRACES
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.stack.store.context.omissions import report_omission
+from zerostate.stack.store.context.omissions import has_omission, report_omission
 from zerostate.stack.store.context.result_memory import attempt
 
 _MIN_STORED_NS: Final = 5 * MINUTE_NS
@@ -113,6 +114,7 @@ class FindingsApi:
             report_omission(
                 "backlog", "imported or late spans are still being analysed"
             )
+        body["complete"] &= not has_omission(LARGE_TRACES)
         param = get_param(params, "incidents")
         if param and parse_bool(*param) and body["findings"]:
             times = window.start_ns, window.end_ns
