@@ -42,9 +42,7 @@ OPTION_UNITS: Final = RULE_UNITS | {
 
 _GO_TERM: Final = re.compile(r"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)([^\W\d_]+)")
 _TYPED_TERM: Final = re.compile(r"((?:[\d_]|\W)++)([^\W\d_]*)")
-_DECIMAL: Final = r"([0-9]*|[1-9][0-9]{0,2}(?:[\s_][0-9]{3})+)(?:[.,]([0-9]*))?"
-_GROUPED_COUNT: Final = r"[1-9][0-9]{0,2}(?:,[0-9]{3})+"
-_OTHER_GROUPING: Final = r"\d+(?:[.,]\d+){2,}|\d+['\u2019][\d.,'\u2019]+"
+_DIGIT_SEPARATOR: Final = r"[\s'\u2019]"
 _SCIENTIFIC: Final = r"(?:\d+(?:\.\d*)?|\.\d+)[eE][-+]?\d{1,3}"
 _AMBIGUOUS: Final = r"[1-9]\d{0,2}[.,]\d{3}"
 _MAX_NUMBER_CHARS: Final = 80
@@ -102,10 +100,11 @@ def parse_quantity(text: str, units: Mapping[str, int]) -> int:
 
 
 def parse_number(text: str, expected: str = "a number such as 2500 or 1.5") -> float:
-    """Return a finite, non-negative number.
+    """Return a finite, non-negative number, written in the notation of any locale.
 
-    The decimal separator is a point or a comma. Thousands may be separated with spaces
-    or underscores. `expected` describes the value in error messages.
+    The decimal separator is a point or a comma. Digits may be grouped with whichever of
+    the two is not the decimal separator, or with spaces, apostrophes or underscores.
+    `expected` describes the value in error messages.
 
     Raises:
         ValueError: `text` is malformed, or ambiguous like ``1,500`` and ``1.500``.
@@ -118,13 +117,13 @@ def parse_number(text: str, expected: str = "a number such as 2500 or 1.5") -> f
 
 
 def parse_integer(text: str, expected: str = "a whole number") -> int:
-    """Return a non-negative integer, whose thousands may also be separated with commas.
+    """Return a non-negative integer, whose digits may be grouped as for `parse_number`.
 
     Raises:
         ValueError: `text` is malformed, or ambiguous like ``1.000``.
     """
     # Programs print integral floats as 1.000, but not as 1,000.
-    is_grouped = re.fullmatch(_GROUPED_COUNT, text.strip())
+    is_grouped = re.fullmatch(r"[1-9]\d{0,2},\d{3}", text.strip())
     decimal = _plain_decimal(text.replace(",", "") if is_grouped else text)
     if decimal is None or decimal.partition(".")[2].strip("0"):
         raise ValueError(f"{_quote(text)} is not {expected}")
@@ -135,26 +134,28 @@ def _plain_decimal(text: str) -> str | None:
     """Return `text` as ASCII digits with an optional point; None if it is malformed.
 
     Raises:
-        ValueError: Its separators are ambiguous or unsupported.
+        ValueError: Its only separator may mark either thousands or decimals.
     """
-    number = text.strip().removeprefix("+")
-    if len(number) > _MAX_NUMBER_CHARS:
+    typed = text.strip().removeprefix("+")
+    if len(typed) > _MAX_NUMBER_CHARS:
         return None
+    number = "".join(str(int(char)) if char.isdecimal() else char for char in typed)
     if re.fullmatch(_AMBIGUOUS, number):
         grouped, fractional = re.sub("[.,]", "", number), number.replace(",", ".")
         raise ValueError(
-            f"{number!r} is ambiguous, because {number[-4]!r} can separate thousands or"
+            f"{typed!r} is ambiguous, because {number[-4]!r} can separate thousands or"
             f" decimals: write {grouped} or {_unambiguous(fractional)}"
         )
-    if re.fullmatch(_OTHER_GROUPING, number):
-        raise ValueError(
-            f"{number!r} is not a supported notation: separate thousands with spaces,"
-            " or not at all"
+    for point, group in ((r"\.", ","), (",", r"\.")):
+        # Pairs of digits before the last group are the Indian notation: 1,00,000.
+        whole = (
+            rf"\d*|[1-9]\d*(?:_\d+)+|[1-9]\d{{0,2}}(?:(?:{group}\d{{2,3}})*{group}\d{{3}}"
+            rf"|(?:{_DIGIT_SEPARATOR}\d{{3}})+)"
         )
-    parts = re.fullmatch(_DECIMAL, number)
-    if parts is None or not (parts[1] or parts[2]):
-        return None
-    return re.sub(r"\D", "", parts[1]) + "." + (parts[2] or "")
+        parts = re.fullmatch(rf"({whole})(?:{point}(\d*))?", number)
+        if parts and (parts[1] or parts[2]):
+            return re.sub(r"\D", "", parts[1]) + "." + (parts[2] or "")
+    return None
 
 
 def _unambiguous(decimal: str) -> str:

@@ -112,6 +112,8 @@ class Released:
         with closing(sqlite3.connect(self.directory / data / "incidents.db")) as db, db:
             ids = {key: key[::-1] for (key,) in db.execute("select id from errors")}
             db.executemany("update errors set id = ?2 where id = ?1", ids.items())
+            if db.execute("pragma table_info(error_ids)").fetchall():
+                db.execute("delete from error_ids")
         path = self.directory / data / "triage.json"
         text = path.read_text()
         for key, former in ids.items():

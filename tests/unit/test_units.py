@@ -36,11 +36,11 @@ def test_format_duration_uses_three_digits_and_fitting_unit(duration_ns, text):
 @given(
     whole=st.integers(0, 10**12),
     cents=st.integers(0, 99),
-    separators=st.sampled_from([" .", " ,", "_.", "\u00a0,", "\u202f,"]),
+    separators=st.sampled_from(
+        [",.", ".,", " ,", "'.", "\u2019.", "_.", "\u00a0,", "\u202f,"]
+    ),
 )
-def test_number_may_have_grouped_digits_and_either_decimal_separator(
-    whole, cents, separators
-):
+def test_number_is_parsed_in_every_locale(whole, cents, separators):
     text = f"{whole:,}.{cents:02}".translate(str.maketrans(",.", separators))
     assert parse_number(text) == float(f"{whole}.{cents:02}")
     assert parse_quantity(f"{text} k", {"k": 1000}) == whole * 1000 + cents * 10
@@ -50,7 +50,10 @@ def test_number_may_have_grouped_digits_and_either_decimal_separator(
     ("text", "expected"),
     [
         ("0,500", 0.5),
+        ("1.000.000", 10**6),
+        ("1,00,000", 10**5),
         ("1500.250", 1500.25),
+        ("\u0661\u0662", 12),
         ("1e3", 1000),
     ],
 )
@@ -76,17 +79,8 @@ def test_malformed_number_is_rejected(parse, text):
         parse(text)
 
 
-@pytest.mark.parametrize(
-    "text", ["1.000.000", "1,234.5", "1.234,5", "1,00,000", "1'000"]
-)
-def test_other_grouping_of_digits_is_rejected_with_its_cause(text):
-    with pytest.raises(ValueError, match="separate thousands with spaces"):
-        parse_quantity(f"{text}k", {"k": 1000})
-
-
 def test_integer_allows_grouping_but_no_fraction():
     assert parse_integer("2,048") == parse_integer("2 048") == 2048
-    assert parse_integer("5,000,000") == 5_000_000
     with pytest.raises(ValueError, match="is ambiguous"):
         parse_integer("2.048")
     with pytest.raises(ValueError, match="not a whole number"):

@@ -143,7 +143,7 @@ class BackendComparisons:
         test = EqualityTest(identity, member=self._peers.peer_id, requester=requester)
         body = pb.ReturnedSpans(comparison=test.point).SerializeToString()
         response = await self._peers.request(requester, TASK_SPANS, body)
-        # Releases up to 0.6.0 ignore the comparison.
+        # A requester that collects no spans does not compare.
         is_shared = bool(response) and test.is_equal(response)
         self._counts[f"spans.backend.{'shared' if is_shared else 'separate'}"] += 1
         return _Verdict.SHARED if is_shared else _Verdict.SEPARATE

@@ -78,7 +78,7 @@ class Assignment:
     """Whether the executor, rather than the module, caused a failure."""
 
     workers: int = 0
-    """The executor's number of workers; 0 if it did not report one."""
+    """The executor's number of workers; 0 until it has accepted."""
 
     cached: list[pb.Range] = field(default_factory=list)
     """The ranges that the executor already has."""

@@ -262,7 +262,7 @@ class ExecutorPool:
             self._wake()
 
     def is_established(self, peer_id: PeerId) -> bool:
-        """Return whether a current version of the executor has completed its join.
+        """Return whether the executor has completed its join.
 
         A direct request could overtake the response to the join.
         """

@@ -1,4 +1,4 @@
-"""The id of an error's group. After a change, raise the revision in `history.py`."""
+"""The id of an error's group. After a change, raise both revisions in `history.py`."""
 
 import hashlib
 import re

@@ -52,6 +52,9 @@ _UPKEEP_INTERVAL_S: Final = 60
 _REVISION: Final = 9
 """Raise it if the rules of grouping or the fields of `Failures` change."""
 
+_ID_REVISION: Final = 8
+"""Raise it too if the ids of groups change, which starts their `migration`."""
+
 
 class _Due(NamedTuple):
     """Why a slot needs a search.
@@ -301,8 +304,8 @@ class ErrorHistory(Consumer):
         with self.data.database.transaction():
             # The sequence numbers of a database that has been rebuilt start over.
             if feed.epoch == self.data.feed.state.epoch:
-                self.table.start_revision(_REVISION)
-                self._migrate(found)
+                self.table.start_revision(_ID_REVISION)
+                self._migrate(found, slots)
                 for number in found:
                     self._forget_deleted(number)
                 self.table.store(slots, [*occurrences, *gaps])
@@ -315,11 +318,15 @@ class ErrorHistory(Consumer):
             if digest is None:
                 del self._sequences[number]
 
-    def _migrate(self, found: Mapping[int, Failures]) -> None:
+    def _migrate(
+        self, found: Mapping[int, Failures], slots: Mapping[int, Slot]
+    ) -> None:
         """Link the groups of the slots that no search has seen since an upgrade."""
         renamed = {
             pair
             for number in found.keys() - self._sequences.keys()
+            # Without its log record, for example, the same span has another diagnosis.
+            if not slots[number].is_expired
             for pair in successors(self.table.predating_upgrade(number), found[number])
         }
         self.table.add_successors(renamed, inherits_state=True)

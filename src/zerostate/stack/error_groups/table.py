@@ -119,6 +119,7 @@ class ErrorTable:
         ):
             self._database.rows(
                 "insert or ignore into error_ids select distinct id, id, 0 from errors"
+                " where id not in (select id from error_ids where inherits_state)"
             )
 
     def predating_upgrade(self, slot: int) -> list[Occurrences]:
@@ -145,6 +146,11 @@ class ErrorTable:
                         f"insert into errors(period, {_COLUMNS})"  # noqa: S608  # constants
                         " select period, ?2, environment, service, version, first_ns,"
                         f" last_ns from errors where id = ?1 {_OR_EXTEND}",
+                        *(former, key),
+                    )
+                    self._database.rows(
+                        "insert or ignore into error_ids select former, ?2, null"
+                        " from error_ids where id = ?1 and former not in (?1, ?2)",
                         *(former, key),
                     )
 

@@ -128,7 +128,7 @@ class ErrorTriage:
     async def _migrated_decisions(
         self, grouping: Grouping, *, is_final: bool
     ) -> Section:
-        """Return the decisions by current id, and store them if the history has caught up."""
+        """Return the decisions by current id, and store them if they are final."""
         with suppress(StoreError):  # the next request tries again
             if is_final and not self._store.is_read_only:
                 await self._inherit_states()
@@ -140,7 +140,7 @@ class ErrorTriage:
         return decisions
 
     async def _inherit_states(self) -> None:
-        """Copy the states of former groups to their successors. `history` must have caught up."""
+        """Copy the states of former groups to their successors."""
         heirs = await asyncio.to_thread(self.history.table.heirs)
         if heirs and not self._store.is_read_only:
             await self._store.update(_DECISIONS, partial(inherit_states, heirs=heirs))
@@ -262,6 +262,8 @@ class ErrorTriage:
         grouping = await self.groups(window)
         groups = {group["id"]: group for group in grouping.body["groups"]}
         key = find_group(grouping.body["groups"], prefix, self.decisions())
+        # A migration that finished later would otherwise replace the decision.
+        await self._migrated_decisions(grouping, is_final=True)
         # The clock of the service may be ahead.
         last_ns = int(groups[key]["lastSeenUnixNano"]) if key in groups else 0
         at_ns = max(self._clock.wall_ns(), last_ns)

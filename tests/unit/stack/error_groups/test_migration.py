@@ -3,10 +3,12 @@
 import asyncio
 import json
 from contextlib import contextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 
 from kit.stack.incidents import expire
+from kit.stack.logs import exception_record, log_request
 from kit.stack.notifier import notifier
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from unit.stack.error_groups.test_error_causes import PASSWORD, request
@@ -15,6 +17,7 @@ from unit.stack.error_groups.test_triage import exception, with_stack
 from zerostate.stack.error_groups import history, signature
 from zerostate.stack.error_groups.group_ids import Identity, stable_hash
 from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.store import LogQuery
 
 __all__ = ["with_stack"]
 
@@ -27,7 +30,13 @@ def former_rules():
             signature, "identity", lambda _, root: Identity(stable_hash(root.type))
         )
         patch.setattr(history, "_REVISION", 0)
+        patch.setattr(history, "_ID_REVISION", 0)
         yield
+
+
+def raise_revisions(monkeypatch):
+    for name in ("_REVISION", "_ID_REVISION"):
+        monkeypatch.setattr(history, name, getattr(history, name) + 1)
 
 
 @pytest.mark.parametrize("is_expired", [False, True])
@@ -193,3 +202,132 @@ def test_groups_of_a_split_are_not_notified_again(tmp_path):
             await fail(stack, 3, "empty")
 
     asyncio.run(run())
+
+
+def test_merged_state_is_not_stored_until_all_slots_are_searched(with_stack):
+    async def scenario(stack):
+        with former_rules():
+            stack.restart()
+            for kind in ("KeyError", "OSError"):
+                await stack.fail(kind, PASSWORD)
+                stack.clock.advance(1_500)
+            await stack.decide("OSError", "ignored")
+        stack.restart()
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(history, "_MAX_SEARCH_SPANS", 1)
+            patch.setattr(history, "SLICE_S", 0)
+            await stack.triage.history.advance()
+            assert stack.triage.history.backlog
+            assert stack.triage.history.table.heirs()
+            patch.setattr(
+                stack.triage.history, "is_ready", AsyncMock(return_value=False)
+            )
+            assert await stack.groups()
+        assert [each["status"] for each in await stack.groups()] == ["open"]
+
+    with_stack(scenario)
+
+
+def test_late_record_after_an_upgrade_does_not_link_groups(with_stack, monkeypatch):
+    async def scenario(stack):
+        failed = span(1, 1, start_ms=1_000, error=True)
+        await stack.store.write(batch(of_service("shop", failed)))
+        stack.clock.advance(2)
+        await stack.decide("Error", "ignored")
+        raise_revisions(monkeypatch)
+        stack.restart()
+        assert await stack.statuses() == {"Error": "ignored"}
+        ids = {"trace_id": failed.trace_id, "span_id": failed.span_id}
+        record = exception_record("TimeoutError", "", failed.end_ns, **ids)
+        await stack.store.log_writer.write_protobuf(log_request(record))
+        [group] = await stack.groups()
+        assert (group["status"], group.get("formerIds")) == ("open", None)
+
+    with_stack(scenario)
+
+
+def test_next_upgrade_does_not_pass_on_a_state_again(with_stack, monkeypatch):
+    async def scenario(stack):
+        with former_rules():
+            stack.restart()
+            for _ in range(2):
+                await stack.fail("Error", PASSWORD)
+            await stack.groups()
+            # A slot with expired spans retains the occurrences of the former id.
+            await expire(stack, [trace_id(1)])
+            await stack.groups()
+        stack.restart()
+        await stack.decide("Error", "ignored")
+        raise_revisions(monkeypatch)
+        stack.restart()
+        assert await stack.statuses() == {"Error": "ignored"}
+
+    with_stack(scenario)
+
+
+async def ignore_under_former_rules(stack):
+    with former_rules():
+        stack.restart()
+        await stack.fail("Error", PASSWORD)
+        former = await stack.decide("Error", "ignored")
+    stack.restart()
+    await stack.triage.history.catch_up(60)
+    return former
+
+
+def test_state_that_is_not_yet_inherited_survives_the_next_upgrade(
+    with_stack, monkeypatch
+):
+    async def scenario(stack):
+        await ignore_under_former_rules(stack)
+        assert stack.triage.history.table.heirs()
+        raise_revisions(monkeypatch)
+        stack.restart()
+        assert await stack.statuses() == {"Error": "ignored"}
+
+    with_stack(scenario)
+
+
+def test_link_survives_two_changes_of_the_id(with_stack, monkeypatch):
+    async def scenario(stack):
+        first = await ignore_under_former_rules(stack)
+        await stack.groups()
+        monkeypatch.setattr(signature, "identity", lambda *_: Identity("3" * 16))
+        raise_revisions(monkeypatch)
+        stack.restart()
+        [group] = await stack.groups(group=first)
+        assert (group["id"], group["status"]) == ("3" * 16, "ignored")
+
+    with_stack(scenario)
+
+
+def test_group_that_is_reopened_during_the_migration_stays_open(with_stack):
+    async def scenario(stack):
+        await ignore_under_former_rules(stack)
+        with pytest.MonkeyPatch.context() as patch:
+            is_ready = AsyncMock(return_value=False)
+            patch.setattr(stack.triage.history, "is_ready", is_ready)
+            await stack.decide("Error", "open")
+        assert await stack.statuses() == {"Error": "open"}
+
+    with_stack(scenario)
+
+
+def test_span_whose_log_record_has_expired_links_no_groups(with_stack, monkeypatch):
+    async def scenario(stack):
+        failed = span(1, 1, start_ms=1_000, error=True)
+        ids = {"trace_id": failed.trace_id, "span_id": failed.span_id}
+        record = exception_record("TimeoutError", "", failed.end_ns, **ids)
+        await stack.store.write(batch(of_service("shop", failed)))
+        await stack.store.log_writer.write_protobuf(log_request(record))
+        stack.clock.advance(700)
+        assert await stack.statuses() == {"TimeoutError": "open"}
+        found = await stack.store.eraser.find_logs(LogQuery(), 10)
+        await expire(stack, logs=found.counts)
+        await stack.decide("Error", "ignored")
+        raise_revisions(monkeypatch)
+        stack.restart()
+        [group] = await stack.groups()
+        assert (group["status"], group.get("formerIds")) == ("ignored", None)
+
+    with_stack(scenario)

@@ -220,6 +220,14 @@ def test_openmetrics_exemplar_is_slowest_span(stack):
     assert line.endswith(f' 2.0 # {{span_id="{1:016x}",trace_id="{7:032x}"}} 5.0')
 
 
+def test_exemplar_on_a_bound_belongs_to_that_bucket(stack):
+    stack.write(span(7, 1, duration_ms=6))
+    text = stack.text("application/openmetrics-text;version=1.0.0")
+
+    [line] = [entry for entry in text.splitlines() if " # " in entry]
+    assert line.startswith(f'{DURATION}_bucket{{le="6.0",')
+
+
 def test_exposition_passes_promtool_check(stack):
     promtool = require("promtool")
     stack.write(span(1, 1, kind=SpanKind.CLIENT))
