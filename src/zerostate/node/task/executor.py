@@ -381,7 +381,7 @@ class Executor:
         Returns None if the requester abandoned the task and no receipt was signed.
         """
         task_id, requester = TaskId(request.task_id), message.author
-        # Releases up to 0.6.0 name no root, and accept only descendants of their message.
+        # A requester that does not record the task names no root.
         origin = TaskOrigin(
             request.root_span_id, requester, message.carrier.traceparent
         )
