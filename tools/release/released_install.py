@@ -2,8 +2,10 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
+import sys
 import sysconfig
 import time
 import venv
@@ -25,8 +27,8 @@ _CLI: Final = "from zerostate.cli import entry_point; raise SystemExit(entry_poi
 class Installation:
     """The sources of `commit` and a virtual environment for them, under `prefix`.
 
-    Dependencies are borrowed from the running interpreter, so nothing is downloaded or
-    compiled. PYTHONPATH would not be enough: task workers run in isolated mode (`-I`)
+    Dependencies are borrowed from the running interpreter, except wasmtime, whose C API
+    changes between releases. PYTHONPATH would not be enough: task workers run in isolated mode (`-I`)
     and would import the current sources. Commands run in `cwd`. An installation that
     already exists under `prefix` is reused.
     """
@@ -56,6 +58,10 @@ class Installation:
         (site_packages,) = prefix.glob("venv/lib/*/site-packages")
         paths = f"{self.source / 'src'}\n{dependencies}\n"
         (site_packages / "released.pth").write_text(paths)
+        project = (self.source / "pyproject.toml").read_text()
+        (engine,) = re.findall(r"wasmtime==[\d.]+", project)
+        install = sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"
+        subprocess.run([*install, "--target", site_packages, engine], check=True)
 
     def run(self, *command: str | Path) -> str:
         """Run a command to completion and return its standard output."""

@@ -48,7 +48,7 @@ MAX_UINT: Final = 2**63 - 1
 """Maximum integer in a receipt, so that it fits in a signed 64-bit type."""
 
 MAX_ENGINE_VERSION_CHARS: Final = 64
-"""Maximum length of an engine version, such as ``wasmtime 50.0.1``."""
+"""Maximum length of an engine version, such as ``wasmtime 51.0.0``."""
 
 _SHA256_HEX: Final = re.compile(r"[0-9a-f]{64}")
 _TRACE_ID_HEX: Final = re.compile(r"[0-9a-f]{32}")

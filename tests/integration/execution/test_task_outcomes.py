@@ -59,7 +59,7 @@ async def test_successful_task_returns_output_and_matching_receipt(bench, runner
     assert 0 < receipt.cpu_time_ns < 20_000_000_000
     assert receipt.wall_time_ns > 0
     assert receipt.started_unix_ns < receipt.ended_unix_ns
-    assert receipt.engine_version == "wasmtime 50.0.1"
+    assert receipt.engine_version == "wasmtime 51.0.0"
 
 
 async def test_six_phase_spans_are_children_of_task_span(bench, runner):

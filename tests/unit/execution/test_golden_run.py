@@ -40,7 +40,7 @@ def test_output_and_fuel_match_golden_values():
         run.measure().fuel_used,
         output_sha256,
     ) == (
-        "wasmtime 50.0.1",
+        "wasmtime 51.0.0",
         7,
         642_961,
         "efb7fea26653fa3f5ce4a13d76e2f8fb72b4ce5241dc33d756e516accecf2fd6",

@@ -227,6 +227,9 @@ class LinkedModule:
             WasmtimeError: The module's initial memory exceeds the limit in `ledger`.
         """
         plan = inputs.plan(output_bytes)
+        # The disk is the host's, and does not count towards the module's limit.
+        disk_bytes = plan.pages * disk_layout.PAGE_BYTES
+        self._memories.charge(MemoryLedger(disk_bytes, is_sparse=True))
         disk = Memory(store, MemoryType(Limits(plan.pages, plan.pages)))
         self._host_linker.define(store, INTERNAL_MODULE, "disk", disk)
         self._memories.charge(ledger)

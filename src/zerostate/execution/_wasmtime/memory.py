@@ -45,6 +45,9 @@ class MemoryLedger:
     """Memory accounting for one run: the limit, the peak and denied requests."""
 
     limit_bytes: int
+    is_sparse: bool = False
+    """Whether most pages remain untouched, so that huge ones would waste memory."""
+
     address: int = 0
     """Base address of the most recently created memory."""
 
@@ -105,20 +108,12 @@ class MemoryCreator:
         """Charge subsequently created memories to `ledger`."""
         self._ledger = ledger
 
-    def _on_new(
-        self,
-        _env: object,
-        _type: object,
-        minimum: int,
-        _maximum: int,
-        reserved: int,
-        guard: int,
-        result: Any,  # noqa: ANN401  # a ctypes pointer
-    ) -> int:
+    def _on_new(self, _env: object, request: Any, result: Any) -> int:  # noqa: ANN401  # ctypes pointers
+        minimum, reserved = request[0].minimum, request[0].reserved_size_in_bytes
         ledger = self._ledger
         if minimum > ledger.limit_bytes:
             return _deny(ledger, minimum)
-        mapped = max(reserved, minimum) + guard
+        mapped = max(reserved, minimum) + request[0].guard_size_in_bytes
         flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS
         address = _libc.mmap(None, mapped, _PROT_NONE, flags, -1, 0)
         if address == _MAP_FAILED or not _commit(address, minimum):
@@ -128,7 +123,8 @@ class MemoryCreator:
             os._exit(os.EX_OSERR)
         # Huge pages make memory-intensive programs up to 20% faster. The call fails
         # harmlessly on kernels without them.
-        _libc.madvise(address, mapped, mmap.MADV_HUGEPAGE)
+        if not ledger.is_sparse:
+            _libc.madvise(address, mapped, mmap.MADV_HUGEPAGE)
         key = self._next_key
         self._next_key += 1
         self._mappings[key] = _Mapping(address, minimum, reserved, mapped, ledger)

@@ -32,7 +32,7 @@ MAX_KNOWN_STACKS: Final = 64
 
 @cache
 def engine_version() -> str:
-    """Return the engine's name and version, such as ``wasmtime 50.0.1``."""
+    """Return the engine's name and version, such as ``wasmtime 51.0.0``."""
     from importlib.metadata import version  # noqa: PLC0415  # 50 ms, not for each worker
 
     return f"wasmtime {version('wasmtime')}"

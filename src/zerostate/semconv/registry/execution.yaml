@@ -24,7 +24,7 @@ attributes:
     type: string
     brief: The name and version of the WebAssembly engine.
     stability: development
-    examples: [wasmtime 50.0.1]
+    examples: [wasmtime 51.0.0]
     annotations: {sensitivity: public, constant: ENGINE_VERSION}
   - key: wasm.trap
     type: string
