@@ -21,8 +21,8 @@ jobs:
         with: { fetch-depth: 0 } # Tests run the released commits.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v6 # Debian 12 has an older one
-        with: { go-version: "1.26", cache: false }
-      - uses: mamba-org/setup-micromamba@v2 # fetches the newest Python and Windows CPython
+        with: { go-version: "1.27", cache: false }
+      - uses: mamba-org/setup-micromamba@v2 # fetches Node, the newest Python and Windows CPython
         with: { init-shell: none }
       - uses: actions/cache@v4 # the record of .ci/if-changed
         with:
@@ -37,7 +37,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [macos-latest, macos-15-intel, windows-latest]
-        python: ["3.11", "3.14"]
+        python: ["3.11", "3.15"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 45
     defaults:
@@ -67,7 +67,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
-        with: { go-version: "1.26", cache: false }
+        with: { go-version: "1.27", cache: false }
       - uses: actions/cache@v4
         with:
           path: ~/.cache/zerostate/otelcol-*

@@ -29,8 +29,8 @@ jobs:
         with: { fetch-depth: 0 } # Tests run the released commits.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v6 # Debian 12 has an older one
-        with: { go-version: "1.26", cache: false }
-      - uses: mamba-org/setup-micromamba@v2 # fetches MongoDB, oauth2-proxy and RabbitMQ
+        with: { go-version: "1.27", cache: false }
+      - uses: mamba-org/setup-micromamba@v2 # fetches Node, MongoDB, oauth2-proxy and RabbitMQ
         with: { init-shell: none }
       # Four consecutive seeds cover all rotated variants.
       - run: .ci/run test-slow SHARD=${{ matrix.shard }} SEED=${{ github.run_number }}
@@ -54,8 +54,8 @@ jobs:
         with: { fetch-depth: 0 } # The library is installed from this clone.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-go@v6 # Debian 12 has an older one
-        with: { go-version: "1.26", cache: false }
-      - uses: mamba-org/setup-micromamba@v2 # fetches the newest Python and Windows CPython
+        with: { go-version: "1.27", cache: false }
+      - uses: mamba-org/setup-micromamba@v2 # fetches Node, the newest Python and Windows CPython
         with: { init-shell: none }
       - run: .ci/run ${{ matrix.target }}
         env: { ZEROSTATE_REQUIRE: "newest-python,wine" }

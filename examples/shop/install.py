@@ -14,8 +14,8 @@ AGENT_JAR = f"opentelemetry-javaagent-{AGENT_VERSION}.jar"
 AGENT_SHA256 = "da44154cea128257779c8a782b9651fd7c0c6aa177cd3810f9a867ac8509555d"
 
 PREREQUISITES = {
-    "Node.js 20.6 or later": ("node", "npm"),
-    "a JDK, version 17 or later": ("java", "javac"),
+    "Node.js 26 or later": ("node", "npm"),
+    "a JDK, version 25 or later": ("java", "javac"),
     "Maven": ("mvn",),
     "PostgreSQL": ("initdb", "postgres", "pg_isready", "psql"),
     "Redis": ("redis-server", "redis-cli"),

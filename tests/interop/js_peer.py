@@ -10,29 +10,19 @@ from typing import Final
 import trio
 
 from interop.npm_packages import install_locked
-from kit.processes.requirements import cannot_run, require
+from kit.processes.requirements import require
 from zerostate.evidence.identity import Identity
 
 FOLDER: Final = Path(__file__).with_name("js")
 LOCK: Final = FOLDER / "package-lock.json"
-
-MIN_NODE: Final = 20
-"""js-libp2p 3 requires Node 22; with ``polyfill.mjs`` it runs on 20, but not on 18."""
 
 START_TIMEOUT_S: Final = 30
 RESPONSE_TIMEOUT_S: Final = 30
 
 
 def node_with_packages() -> str:
-    """Return the path of a suitable Node, installing the peer's packages if necessary."""
+    """Return the path of Node, installing the peer's packages if necessary."""
     node = require("node")
-    version = subprocess.run(
-        [node, "--version"], check=True, capture_output=True, text=True
-    ).stdout.strip()
-    if int(version.removeprefix("v").split(".")[0]) < MIN_NODE:
-        cannot_run(
-            "node", f"js-libp2p requires Node {MIN_NODE} or newer, got {version}"
-        )
     install_locked(FOLDER)
     return node
 
@@ -86,7 +76,7 @@ class JsPeer:
 async def js_peer(identity: Identity, node: str) -> AsyncIterator[JsPeer]:
     """Run a js-libp2p peer with the key of `identity`, using the executable `node`."""
     process = await trio.lowlevel.open_process(
-        [node, "--import", "./polyfill.mjs", "peer.mjs", identity.seed.hex()],
+        [node, "peer.mjs", identity.seed.hex()],
         cwd=FOLDER,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

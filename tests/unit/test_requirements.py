@@ -10,7 +10,7 @@ def test_missing_program_skips_with_reason(
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.delenv(REQUIRED_VARIABLE, raising=False)
-    with pytest.raises(pytest.skip.Exception, match="apt-get install nodejs"):
+    with pytest.raises(pytest.skip.Exception, match="micromamba install nodejs"):
         require("node")
 
 

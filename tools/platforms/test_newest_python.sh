@@ -10,8 +10,9 @@ version="$(sed -n 's/.*Language :: Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.to
 place="$PWD/build/versions/python$version"
 python="$place/conda/bin/python"
 
-if "python$version" -c '' 2>/dev/null; then
-    python="$(command -v "python$version")"
+# Outside the checkout, because pyenv would otherwise follow .python-version.
+if found="$(cd / && "python$version" -c 'import sys; print(sys.executable)' 2>/dev/null)"; then
+    python="$found"
 elif [[ -x "$python" ]]; then
     :
 elif command -v micromamba >/dev/null; then

@@ -2,12 +2,16 @@
 
 import os
 import shutil
+import subprocess
+from functools import cache
 from typing import Final, Literal, NoReturn
 
 import pytest
 
 REQUIRED_VARIABLE: Final = "ZEROSTATE_REQUIRE"
 """Comma-separated prerequisites whose absence fails a test instead of skipping it. CI sets it."""
+
+MIN_NODE_VERSION: Final = 26
 
 _CANDIDATES: Final = {
     # The headless shell uses a third less CPU. Debian's path comes next, because
@@ -49,8 +53,10 @@ def require(
     for candidate in _CANDIDATES[name]:
         path = shutil.which(candidate)
         if path is not None:
+            if name == "node" and _node_version(path) < MIN_NODE_VERSION:
+                cannot_run(name, f"{path} is older than Node {MIN_NODE_VERSION}")
             return path
-    installer = "micromamba" if name == "oauth2-proxy" else "apt-get"
+    installer = "micromamba" if name in {"node", "oauth2-proxy"} else "apt-get"
     return cannot_run(
         name, f"{name} is not installed ({installer} install {_package(name)})"
     )
@@ -62,6 +68,12 @@ def cannot_run(name: str, reason: str) -> NoReturn:
     if name in {entry.strip() for entry in required}:
         pytest.fail(f"{reason}, but {REQUIRED_VARIABLE} demands it")
     pytest.skip(reason)
+
+
+@cache
+def _node_version(path: str) -> int:
+    text = subprocess.check_output([path, "--version"], text=True)
+    return int(text.removeprefix("v").partition(".")[0])
 
 
 def _package(name: str) -> str:

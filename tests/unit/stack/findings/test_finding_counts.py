@@ -39,7 +39,9 @@ def test_count_is_exact_if_every_trace_is_analysed(client):
 
 
 @pytest.mark.parametrize(("max_spans", "is_complete"), [(2, False), (3, True)])
-def test_ranking_is_incomplete_if_a_trace_is_too_large(monkeypatch, max_spans, is_complete):
+def test_ranking_is_incomplete_if_a_trace_is_too_large(
+    monkeypatch, max_spans, is_complete
+):
     monkeypatch.setattr(ranking, "MAX_READ_SPANS", max_spans)
     root = span(1, 1, "export", duration_ms=700)
     queries = [span(1, n, parent=1, duration_ms=600, **_SLOW) for n in (2, 3)]

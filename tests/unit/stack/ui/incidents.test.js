@@ -8,13 +8,6 @@ import { holdsText } from "./static/incidents/holds.js";
 import { byFault, clockTime, signalOf } from "./static/incidents/model.js";
 import { waterfallRows } from "./static/incidents/waterfall.js";
 
-// Every supported browser has this function, but Node 20 does not.
-Map.groupBy ??= (items, keyOf) => {
-  const groups = new Map();
-  for (const item of items) groups.set(keyOf(item), [...(groups.get(keyOf(item)) ?? []), item]);
-  return groups;
-};
-
 const incident = (id, texts, more = {}) => ({
   id,
   environment: "",
