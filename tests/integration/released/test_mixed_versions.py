@@ -16,6 +16,7 @@ from kit.build_cache import built_once
 from kit.export.receiver import Receiver
 from kit.node.task_world import TASKS
 from kit.processes import released_commands
+from kit.processes.namespaces import wait_until
 from kit.processes.nodes import (
     RUN,
     http_get,
@@ -222,7 +223,7 @@ def test_upgraded_peer_names_an_old_one_and_settles_their_channel(
             code, _, errors = zerostate(*submit, cwd=tmp_path)
             assert (code == 0) == runs_tasks, errors
             assert runs_tasks or UPGRADE in errors
-            assert any(UPGRADE in line for line in process.stderr)
+            wait_until(lambda: UPGRADE in process.stderr_tail())
 
             close = "channel", "close", payment["channel_id"], "--node", "alice"
             code, output, errors = zerostate(*close, "--json", cwd=tmp_path)

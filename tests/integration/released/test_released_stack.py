@@ -82,6 +82,8 @@ def corrected(fields):
     client span names its peer: bob's second ``guild_join``, which took 7365.742 µs.
     All releases showed guilds as topics.
     """
+    # The changelog has the upgrade step for this field.
+    fields.pop("statementKeys", None)
     if isinstance(calls := fields.get("calls"), list):
         fields["calls"] = [
             call

@@ -31,8 +31,8 @@ def test_seed_of_version_1_depends_only_on_the_module_and_the_input():
 
 def test_executor_without_the_seed_capability_is_outdated_unless_its_list_is_full():
     full = ("wasm", *(f"other-{number}" for number in range(15)))
-    lists = ("wasm",), ("wasm", "seed-2"), full
+    lists = ("wasm",), ("wasm", "seed-2"), full, ("gpu",)
 
     bids = [Bid("peer", BidTerms(0, 0, 0), each) for each in lists]
 
-    assert [bid.is_outdated for bid in bids] == [True, False, False]
+    assert [bid.is_outdated for bid in bids] == [True, False, False, False]

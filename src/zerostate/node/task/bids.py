@@ -8,7 +8,7 @@ from typing import Final, Literal, Self, final
 from zerostate.execution.manifest import GIGAFUEL, Manifest, PriceTerms
 from zerostate.execution.manifest_constants import SEED_CAPABILITY
 from zerostate.guild import Member
-from zerostate.guild.membership import MAX_CAPABILITIES
+from zerostate.guild.membership import EXECUTES, MAX_CAPABILITIES
 from zerostate.ids import PeerId
 
 Fault = Literal["capability", "price", "expired"]
@@ -93,7 +93,8 @@ class Bid:
     def is_outdated(self) -> bool:
         """Whether the executor lacks the capability that it adds to any list with room."""
         has_room = len(self.capabilities) < MAX_CAPABILITIES
-        return has_room and SEED_CAPABILITY not in self.capabilities
+        is_executor = EXECUTES in self.capabilities
+        return is_executor and has_room and SEED_CAPABILITY not in self.capabilities
 
     def is_valid(self, now_ns: int) -> bool:
         return self.expires_ns is None or now_ns < self.expires_ns

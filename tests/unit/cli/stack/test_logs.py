@@ -20,6 +20,7 @@ def test_records_are_aligned_escaped_and_oldest_first():
         "service": "shop",
         "timeUnixNano": "1500000000",
         "severityNumber": 18,
+        "effectiveSeverity": 18,
         "traceId": "0a" * 16,
         "body": {"stringValue": "declined\x1b[2J\nat x()"},
     }
