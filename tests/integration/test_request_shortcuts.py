@@ -32,6 +32,7 @@ MAX_BYTES = 500
 def post(body, *headers):
     lines = [
         "POST /v1/traces HTTP/1.1",
+        "Host: 127.0.0.1",
         f"Content-Length: {len(body)}",
         "Content-Type: application/x-protobuf",
         *headers,

@@ -365,12 +365,12 @@ def test_request_that_offers_http2_keeps_its_body(split_at):
 @pytest.mark.parametrize(
     "parts",
     [
-        [b"POST / HTTP/1.1\nContent-Length: 2\n\n\n\n"],
-        [b"POST / HTTP/1.1\n", b"Content-Length: 2\n", b"\n", b"\n\n"],
-        [b"POST / HTTP/1.1\r\nContent-Length: 2\r\n\r", b"\n\n\n"],
-        [b"POST / HTTP/1.1\nContent-Length: 2\n", b"\n\na"],
-        [b"POST / HTTP/1.1\nContent-Length: 2\n", b"\na\n"],
-        [b"POST / HTTP/1.1\nContent-Length: 2\n\n\r\n"],
+        [b"POST / HTTP/1.1\nHost: a\nContent-Length: 2\n\n\n\n"],
+        [b"POST / HTTP/1.1\nHost: a\n", b"Content-Length: 2\n", b"\n", b"\n\n"],
+        [b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r", b"\n\n\n"],
+        [b"POST / HTTP/1.1\nHost: a\nContent-Length: 2\n", b"\n\na"],
+        [b"POST / HTTP/1.1\nHost: a\nContent-Length: 2\n", b"\na\n"],
+        [b"POST / HTTP/1.1\nHost: a\nContent-Length: 2\n\n\r\n"],
     ],
 )
 def test_bare_line_feeds_are_accepted_in_head_and_preserved_in_body(parts):
@@ -380,13 +380,13 @@ def test_bare_line_feeds_are_accepted_in_head_and_preserved_in_body(parts):
 @pytest.mark.parametrize(
     "parts",
     [
-        [b"GET / HTTP/1.1\r\nA: " + b"a" * MAX_HEAD_BYTES],
+        [b"GET / HTTP/1.1\r\nHost: a\r\nA: " + b"a" * MAX_HEAD_BYTES],
         [
-            b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n",
+            b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n",
             b"A: " + b"a" * MAX_HEAD_BYTES,
         ],
         [_GET * (MAX_PIPELINED + 2)],
-        [b"CONNECT a:1 HTTP/1.1\r\n\r\n"],
+        [b"CONNECT a:1 HTTP/1.1\r\nHost: a\r\n\r\n"],
     ],
     ids=["head", "trailer", "pipeline", "tunnel"],
 )

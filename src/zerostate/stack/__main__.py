@@ -76,7 +76,8 @@ def _config(arguments: argparse.Namespace, environ: Mapping[str, str]) -> StackC
             values[name] = Path(os.path.expanduser(path)) if path else None  # noqa: PTH111  # Path raises for an unknown user
         else:
             values[name] = given or (text if field.type is str else [text])
-    return StackOptions(**values | {"host": values["host"] or DEFAULT_HOST}).to_config()
+    values["host"] = values["host"] or DEFAULT_HOST
+    return StackOptions(**values).to_config()
 
 
 def _port(variable: str, text: str, default: int) -> int:

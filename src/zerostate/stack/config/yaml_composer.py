@@ -43,7 +43,9 @@ class Loader(yaml.SafeLoader):
         return super().scan_plain_spaces(indent, start_mark)
 
     @override
-    def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
+    def compose_node(
+        self, parent: yaml.Node | None, index: yaml.Node | int | None
+    ) -> yaml.Node:
         """Allow an anchor to be redefined."""
         if not self.check_event(yaml.AliasEvent):
             self.anchors.pop(self.peek_event().anchor, None)  # type: ignore[no-untyped-call]  # PyYAML's stubs

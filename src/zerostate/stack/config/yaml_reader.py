@@ -141,6 +141,7 @@ class YamlDocument:
         for token in yaml.scan(text, Loader=Loader):
             if not (isinstance(token, yaml.ScalarToken) and token.plain):
                 continue
+            assert token.start_mark and token.end_mark  # noqa: S101, PT018  # the scanner sets both
             start = token.start_mark.index
             written = text[start : token.end_mark.index]
             if not looks_ascii_but_is_not(written):

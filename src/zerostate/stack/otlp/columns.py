@@ -29,6 +29,12 @@ Ranges: TypeAlias = tuple[Numbers, Numbers, Numbers]
 """A buffer, and the start and end offsets of ranges in it, in ascending order."""
 
 
+def ranges_in(data: Numbers, extents: Numbers) -> Ranges:
+    """Return the ranges of `data` whose starts and stops are the two rows of `extents`."""
+    starts, stops = extents
+    return data, starts, stops
+
+
 class Spans(NamedTuple):
     """Span columns. The fields up to `status_end` are offsets into `Columns.data`."""
 

@@ -33,7 +33,7 @@ class Signal:
     name: SignalName
     grpc_service: str
     _request: type[Message]
-    _answer: type[Message]
+    _answer: Callable[..., Message]
     _rejected: str
     _count: Callable[[Any], Counts]
 

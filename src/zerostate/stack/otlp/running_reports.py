@@ -8,7 +8,7 @@ import json
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple, TypeAlias, final
+from typing import Final, NamedTuple, TypeAlias, cast, final
 
 from google.protobuf.message import DecodeError
 from opentelemetry.proto.common.v1.common_pb2 import KeyValue
@@ -129,7 +129,7 @@ def _parse_or_repair(body: bytes, reports: Reports) -> LogsData:
         if repaired.malformed:
             reports.malformed, reports.problem = repaired.malformed, MALFORMED
         request = parse_request(repaired.body, "logs")
-    return request
+    return cast("LogsData", request)
 
 
 @final

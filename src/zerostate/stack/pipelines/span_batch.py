@@ -15,7 +15,7 @@ from zerostate.stack.otlp.attribute_changes import (
 )
 from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
 from zerostate.stack.otlp.column_decoder import decode_requests
-from zerostate.stack.otlp.columns import Columns, Spans
+from zerostate.stack.otlp.columns import Columns, Spans, ranges_in
 from zerostate.stack.otlp.decode_cache import PredecodedRequest
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.model import KeyValue
@@ -221,7 +221,9 @@ class SpanBatch:
     @cached_property
     def _pairs(self) -> tuple[Numbers, AttributeOffsets]:
         """The dictionary-encoded attributes: an index per attribute, and the distinct values."""
-        return AttributeOffsets.distinct((self.columns.data, *self.columns.attributes))
+        return AttributeOffsets.distinct(
+            ranges_in(self.columns.data, self.columns.attributes)
+        )
 
     def _candidates_for(self, key: bytes) -> Numbers:
         """Return the indices of all attributes with `key`, plus rare false positives."""

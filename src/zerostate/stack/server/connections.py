@@ -184,7 +184,7 @@ class Connection(HttpToolsProtocol):
         super()._start_asgi_task(cycle, app)
 
     @override
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes) -> None:  # type: ignore[override]  # transports pass only bytes
         self._unset_keepalive_if_required()
         if self._shortcuts and IS_RECEIVED in self.scope:
             if self._incomplete:

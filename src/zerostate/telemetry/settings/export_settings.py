@@ -196,7 +196,8 @@ def _compression(config: TelemetryConfig, settings: Settings, *, is_grpc: bool) 
             _require_package("zstandard", of="zstd", extra="zstd")
         return compression
 
-    return settings.pick("compression", config.compression, _COMPRESSION, parse, "none")
+    given: str | None = config.compression
+    return settings.pick("compression", given, _COMPRESSION, parse, "none")
 
 
 def _tls(

@@ -46,7 +46,8 @@ class KeySet:
         return self._keys.tobytes()
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._keys.view(f"V{KEY_BYTES}").tolist())
+        keys: list[bytes] = self._keys.view(f"V{KEY_BYTES}").tolist()
+        return iter(keys)
 
     def __contains__(self, key: object) -> bool:
         if not isinstance(key, bytes) or len(key) != KEY_BYTES:

@@ -11,7 +11,14 @@ import pyarrow.compute as pc
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.otlp import Attributes, service_name
 from zerostate.stack.otlp.attribute_offsets import AttributeOffsets
-from zerostate.stack.otlp.columns import Columns, Events, ExportRequests, Links, Spans
+from zerostate.stack.otlp.columns import (
+    Columns,
+    Events,
+    ExportRequests,
+    Links,
+    Spans,
+    ranges_in,
+)
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.groups import Counts
 from zerostate.stack.otlp.log_columns import LogColumns, Records
@@ -184,7 +191,7 @@ def _take(
 
 
 def _attributes(columns: ExportRequests, extents: Numbers, counts: Numbers) -> pa.Array:
-    indices, distinct = AttributeOffsets.distinct((columns.data, *extents))
+    indices, distinct = AttributeOffsets.distinct(ranges_in(columns.data, extents))
     pairs = [distinct.pair(index) for index in range(len(distinct))]
     return pa.MapArray.from_arrays(
         _offsets(counts),

@@ -107,7 +107,8 @@ def _candidates(pairs: AttributeOffsets, key_of: Numbers) -> Numbers:
     suffixes = suffix_by_kind.take(pairs.kinds)
     for index in pairs.unusual():
         suffixes[index] = _SUFFIXES.index(type_suffix(pairs.pair(index)[1]))
-    return key_of * len(_SUFFIXES) + suffixes
+    columns: Numbers = key_of * len(_SUFFIXES) + suffixes
+    return columns
 
 
 def _scatter(

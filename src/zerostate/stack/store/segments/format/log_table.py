@@ -7,7 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from zerostate.stack.otlp.columns import byte_strings, valid_texts
+from zerostate.stack.otlp.columns import byte_strings, ranges_in, valid_texts
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.otlp.log_columns import LogColumns, Records
 from zerostate.stack.store.model.json_text import value_text
@@ -50,7 +50,7 @@ def log_segment(columns: LogColumns) -> Segment:
     """
     records = Records(*columns.records)
     attributes, rest, rest_keys = attribute_columns(
-        [(columns.data, *columns.attributes)], records.attributes
+        [ranges_in(columns.data, columns.attributes)], records.attributes
     )
     trace_ids = columns.values(records.trace_id, "V16")
     span_ids = columns.values(records.span_id, "<u8")

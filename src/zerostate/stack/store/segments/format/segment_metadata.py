@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass, fields
 from sys import getsizeof
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from zerostate._base.caches import memoise
 from zerostate.stack.store.model.json_text import (
@@ -111,10 +111,9 @@ class SegmentLabels:
         return in_columns or self.rest_keys.may_contain(attribute.name)
 
     def to_json(self) -> str:
-        document = {}
+        document: dict[str, list[Any]] = {}
         for field in fields(self):
             listing = getattr(self, field.name)
-            # Earlier releases read null as false.
             state = None if listing.lacks_keys else listing.is_complete
             document[field.name] = [state, *sorted(listing.values)]
         complete, *operations = document["operations"]

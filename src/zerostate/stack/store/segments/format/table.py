@@ -16,6 +16,7 @@ from zerostate.stack.otlp.columns import (
     byte_strings,
     dictionary_texts,
     distinct_statuses,
+    ranges_in,
     valid_texts,
 )
 from zerostate.stack.otlp.fields import Numbers
@@ -65,7 +66,8 @@ def span_table(*blocks: Columns) -> SpanTable:
     events, event_keys = _events(blocks, fixed["events"])
     links, link_keys = _links(blocks, fixed["links"])
     attributes, rest, rest_keys = attribute_columns(
-        [(block.data, *block.attributes) for block in blocks], fixed["attributes"]
+        [ranges_in(block.data, block.attributes) for block in blocks],
+        fixed["attributes"],
     )
     arrays = {
         "trace_id": ids_array(fixed["trace_id"]),
@@ -132,7 +134,8 @@ def _events(
     events = _Items(blocks, [block.events for block in blocks], Events._fields)
     fixed = events.numbers(time="<u8", attributes=None, dropped_attributes=None)
     attributes, keys = attribute_objects(
-        [(block.data, *block.event_attributes) for block in blocks], fixed["attributes"]
+        [ranges_in(block.data, block.event_attributes) for block in blocks],
+        fixed["attributes"],
     )
     fields = [
         fixed["time"],
@@ -156,7 +159,8 @@ def _links(
         dropped_attributes=None,
     )
     attributes, keys = attribute_objects(
-        [(block.data, *block.link_attributes) for block in blocks], fixed["attributes"]
+        [ranges_in(block.data, block.link_attributes) for block in blocks],
+        fixed["attributes"],
     )
     fields = [
         ids_array(fixed["trace_id"]),

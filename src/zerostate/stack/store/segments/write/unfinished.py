@@ -105,8 +105,9 @@ def _request_bytes(part: Columns) -> Numbers:
     resources, scopes = (
         np.array([*map(len, m)]) for m in (part.resources, part.scopes)
     )
-    size_bytes: Numbers = resources[spans.resource] + scopes[spans.scope]
-    return size_bytes + spans.stop - spans.begin
+    shared_bytes = resources[spans.resource] + scopes[spans.scope]
+    size_bytes: Numbers = shared_bytes + spans.stop - spans.begin
+    return size_bytes
 
 
 def _masks(parts: list[Columns], mask: Numbers) -> Iterator[tuple[Columns, Numbers]]:
