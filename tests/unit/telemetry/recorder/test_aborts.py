@@ -9,6 +9,13 @@ from opentelemetry.trace import SpanKind, StatusCode
 HTTP = {"http.request.method": "GET"}
 
 
+def ending(span):
+    """Leave the outcome to the recorder; version 1.31 of the API would fail the span itself."""
+    return trace.use_span(
+        span, end_on_exit=True, record_exception=False, set_status_on_exception=False
+    )
+
+
 @pytest.mark.parametrize(
     ("kind", "attributes", "error", "is_failed"),
     [
@@ -30,7 +37,7 @@ def test_abort_fails_only_work_in_progress(
     recording, kind, attributes, error, is_failed
 ):
     span = recording.tracer.start_span("work", kind=kind, attributes=attributes)
-    with pytest.raises(error), trace.use_span(span, end_on_exit=True):
+    with pytest.raises(error), ending(span):
         raise error
 
     assert (recording.only.status.status_code is StatusCode.ERROR) == is_failed
@@ -44,7 +51,7 @@ def test_group_fails_an_rpc_unless_it_has_only_cancellations(
     recording, other, is_failed
 ):
     span = recording.tracer.start_span("call", kind=SpanKind.SERVER)
-    with pytest.raises(BaseExceptionGroup), trace.use_span(span, end_on_exit=True):
+    with pytest.raises(BaseExceptionGroup), ending(span):
         raise BaseExceptionGroup("stop", [asyncio.CancelledError(), other()])
 
     assert (recording.only.status.status_code is StatusCode.ERROR) == is_failed
@@ -52,7 +59,7 @@ def test_group_fails_an_rpc_unless_it_has_only_cancellations(
 
 def test_request_whose_block_is_collected_before_a_response_has_failed(recording):
     span = recording.tracer.start_span("GET", kind=SpanKind.SERVER, attributes=HTTP)
-    block = trace.use_span(span, end_on_exit=True)
+    block = ending(span)
     block.__enter__()
     del block
 
