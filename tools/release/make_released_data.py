@@ -3,8 +3,8 @@
     python tools/release/make_released_data.py COMMIT
 
 Runs the code of COMMIT through the scenarios in released_*.py, with the
-dependencies of the current environment. Replaces tests/data/released/public-surface.txt,
-and writes to tests/data/released/COMMIT:
+dependencies of the current environment, except wasmtime. Replaces
+tests/data/released/public-surface.txt, and writes to tests/data/released/COMMIT:
 
     facts.json            creation time, and what tests must find in the data
     responses.json.gz     the release's API responses for the stored data
