@@ -114,6 +114,7 @@ class SegmentLabels:
         document: dict[str, list[Any]] = {}
         for field in fields(self):
             listing = getattr(self, field.name)
+            # Null marks a listing that is incomplete and also lacks keys.
             state = None if listing.lacks_keys else listing.is_complete
             document[field.name] = [state, *sorted(listing.values)]
         complete, *operations = document["operations"]
