@@ -30,6 +30,7 @@ from pathlib import Path
 from benchmarks.support.incident_api import TIMEOUT_S, await_evaluation, export
 from benchmarks.support.metered_clickhouse import Engine, running_engine
 from benchmarks.support.servers import (
+    INGESTION_ONLY,
     Server,
     cpu_s,
     cpu_when_idle_s,
@@ -168,7 +169,7 @@ def round_exports(first_s: int) -> list[bytes]:
 
 
 def store_rounds(engine: Engine, times_s: range) -> None:
-    with running_stack(evaluates_incidents=False, ZEROSTATE_STORE=engine.url) as stack:
+    with running_stack(entry=INGESTION_ONLY, ZEROSTATE_STORE=engine.url) as stack:
         for first_s in times_s[::ROUND_S]:
             for body in round_exports(first_s):
                 export(stack, "traces", body)

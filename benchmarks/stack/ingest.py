@@ -35,6 +35,7 @@ from benchmarks.support.senders import (
     send_all,
 )
 from benchmarks.support.servers import (
+    INGESTION_ONLY,
     Server,
     cpu_when_idle_s,
     running_jaeger,
@@ -182,7 +183,7 @@ def main() -> None:
     options = parser.parse_args()
     if unknown := set(options.rows) - set(ROWS):
         parser.error(f"unknown rows: {', '.join(sorted(unknown))}")
-    stack = partial(running_stack, evaluates_incidents=False)
+    stack = partial(running_stack, entry=INGESTION_ONLY)
     launchers = {"stack": stack}
     if options.jaeger:
         launchers["Jaeger"] = partial(running_jaeger, options.jaeger)

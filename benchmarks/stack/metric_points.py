@@ -13,7 +13,13 @@ import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from benchmarks.support.servers import Server, cpu_s, cpu_when_idle_s, running_stack
+from benchmarks.support.servers import (
+    INGESTION_ONLY,
+    Server,
+    cpu_s,
+    cpu_when_idle_s,
+    running_stack,
+)
 from benchmarks.support.steady_traffic import (
     TIMEOUT_S,
     WORKLOAD,
@@ -54,7 +60,7 @@ def main() -> None:
     start_ns, pods = time.time_ns(), range(WORKLOAD.pods)
     with ExitStack() as stacks:
         times_s: dict[Server, list[float]] = {
-            stacks.enter_context(running_stack(each, evaluates_incidents=False)): []
+            stacks.enter_context(running_stack(each, entry=INGESTION_ONLY)): []
             for each in checkouts
         }
         for server in times_s:

@@ -16,10 +16,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from google.protobuf.message import Message
-from opentelemetry.proto.logs.v1.logs_pb2 import LogsData
-from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData
-from opentelemetry.proto.trace.v1.trace_pb2 import TracesData
 from playwright.sync_api import sync_playwright
 
 from benchmarks.accuracy.exports import Export, read_telemetry
@@ -27,19 +23,9 @@ from benchmarks.accuracy.recordings import read_recording
 from benchmarks.stack.soak import memory_mb
 from benchmarks.support.incident_api import export
 from benchmarks.support.observers import notifying_stack, open_overview
+from benchmarks.support.recorded_traffic import MESSAGES, shift_times
 from benchmarks.support.servers import Server, cpu_s
 from zerostate.units import NS_PER_S
-
-MESSAGES = {"traces": TracesData, "logs": LogsData, "metrics": MetricsData}
-
-
-def shift_times(message: Message, shift_ns: int) -> None:
-    for field, value in message.ListFields():
-        if field.name.endswith("unix_nano"):
-            setattr(message, field.name, value + shift_ns)
-        elif field.message_type and field.name != "attributes":
-            for child in [value] if isinstance(value, Message) else value:
-                shift_times(child, shift_ns)
 
 
 def send(exports: Sequence[Export], shift_s: int, servers: Sequence[Server]) -> None:

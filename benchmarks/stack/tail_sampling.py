@@ -28,7 +28,12 @@ from pathlib import Path
 import numpy as np
 
 from benchmarks.support.batches import BATCH_SPANS, PROTOBUF, make_batch
-from benchmarks.support.servers import Server, cpu_when_idle_s, running_stack
+from benchmarks.support.servers import (
+    INGESTION_ONLY,
+    Server,
+    cpu_when_idle_s,
+    running_stack,
+)
 from zerostate.stack.otlp import ResourceSpans, Status, StatusCode, encode_protobuf
 from zerostate.stack.pipelines.span_batch import SpanBatch
 
@@ -159,7 +164,7 @@ def peak_mib(pid: int) -> int:
 
 def stacks(resources: ExitStack) -> Iterator[tuple[str, Server]]:
     directory = Path(resources.enter_context(tempfile.TemporaryDirectory()))
-    launch = partial(running_stack, evaluates_incidents=False)
+    launch = partial(running_stack, entry=INGESTION_ONLY)
     yield "all stored", resources.enter_context(launch())
     for name, policies in (
         ("some sampled", SELECTIVE_POLICIES),

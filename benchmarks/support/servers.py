@@ -20,6 +20,7 @@ IDLE_S = 0.3
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 
 INGESTION_ONLY = Path(__file__).with_name("ingestion_only.py")
+METERED_STACK = Path(__file__).with_name("metered_stack.py")
 
 
 @dataclass(frozen=True)
@@ -53,18 +54,17 @@ def running_stack(
     /,
     directory: Path | None = None,
     *,
-    evaluates_incidents: bool = True,
+    entry: Path | None = None,
     **variables: str,
 ) -> Iterator[Server]:
     """Run a stack with additional environment variables, by default on an empty store.
 
     Another `checkout` runs in its own virtual environment if it has one, or else in this one.
+    `entry` is a script that takes the place of the module `zerostate.stack`.
     """
     python = sys.executable
     # -P keeps the names of the benchmarks from hiding installed modules.
-    program = (
-        ["-m", "zerostate.stack"] if evaluates_incidents else ["-P", INGESTION_ONLY]
-    )
+    program = ["-P", entry] if entry else ["-m", "zerostate.stack"]
     if checkout:
         variables |= {"PYTHONPATH": str(checkout / "src")}
         if (own := checkout / ".venv/bin/python").exists():

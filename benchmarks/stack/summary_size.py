@@ -1,60 +1,24 @@
-"""Cost of evaluating incidents: `python -m benchmarks.stack.evaluation_cost cpu | size`.
+"""The size of the summaries of detection: `python -m benchmarks.stack.summary_size`.
 
-`cpu` sends the traffic of `soak.py` to this stack and to that of `--against CHECKOUT` at the
-same time: after idling, without a reader, and with one that waits for the evaluation. `size`
-imports simulated hours of 100 services, with 5 and with 50 operations each.
+It imports simulated hours of 100 services, with 5 and with 50 operations each.
 """
 
-import argparse
 import random
 import sqlite3
 import tempfile
 import time
-from contextlib import ExitStack, closing
+from contextlib import closing
 from pathlib import Path
 
 from benchmarks.stack import soak
-from benchmarks.support import steady_traffic
-from benchmarks.support.incident_api import POLL_S, await_evaluation, export, listing
-from benchmarks.support.servers import cpu_s, cpu_when_idle_s, running_stack
+from benchmarks.support.incident_api import await_evaluation, export
+from benchmarks.support.servers import running_stack
 from benchmarks.support.workloads import Span, protobuf_request, protobuf_span
-
-IDLE_S = 60
-BACKLOG_S = 150
-BUSY_S = 180
 
 SERVICES = 100
 REQUESTS_PER_S = 100
 SIZE_MINUTES = 150
 """Enough to fill the lookback of the two finest resolutions."""
-
-
-def cpu(checkouts: list[Path | None]) -> None:
-    with ExitStack() as cleanup:
-        servers = [cleanup.enter_context(running_stack(each)) for each in checkouts]
-
-        def measure(label: str, length_s: int, poll_s: int = 0) -> None:
-            before_s = [cpu_s(each.pid) for each in servers]
-            for _ in range(length_s // (poll_s or length_s)):
-                time.sleep(poll_s or length_s)
-                for server in servers if poll_s else ():
-                    listing(server, "10m")
-            used_s = [cpu_s(e.pid) - s for e, s in zip(servers, before_s, strict=True)]
-            peaks = [f"{soak.memory_mb(each.pid, 'VmHWM'):.0f} MB" for each in servers]
-            ratio = f"; ratio {used_s[0] / used_s[-1]:.2f}" if used_s[-1] else ""
-            times = " and ".join(f"{each:.2f} s" for each in used_s)
-            print(
-                f"{label}, {length_s} s: CPU {times}{ratio}; peak {' and '.join(peaks)}"
-            )
-
-        for server in servers:
-            cpu_when_idle_s(server.pid)
-        measure("idle", IDLE_S)
-        run = steady_traffic.Run(servers)
-        with steady_traffic.traffic(run, BACKLOG_S):
-            time.sleep(30)
-            measure(f"{steady_traffic.SPANS_PER_S:,} spans per second", BUSY_S)
-            measure(f"the same, read every {POLL_S} s", BUSY_S, POLL_S)
 
 
 def minute_of_traffic(rng: random.Random, start_s: int, operations: int) -> bytes:
@@ -89,7 +53,7 @@ def minute_of_traffic(rng: random.Random, start_s: int, operations: int) -> byte
     return b"".join(requests)
 
 
-def size() -> None:
+def main() -> None:
     first_s = (int(time.time()) // 60 - SIZE_MINUTES) * 60
     for operations in (5, 50):
         rng = random.Random(0)
@@ -121,18 +85,6 @@ def size() -> None:
             f" {live_mb:.0f} MB after a restart; per hour, {pages * page_bytes * per_hour:.1f} MB"
             f" of summaries and {span_bytes * per_hour:.1f} MB of spans"
         )
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("measurement", choices=("cpu", "size"))
-    parser.add_argument("--against", type=Path, metavar="CHECKOUT")
-    arguments = parser.parse_args()
-    checkouts = [None, *([arguments.against] if arguments.against else [])]
-    if arguments.measurement == "size":
-        size()
-    else:
-        cpu(checkouts)
 
 
 if __name__ == "__main__":
