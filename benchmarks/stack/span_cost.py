@@ -13,40 +13,50 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from http.client import HTTPConnection
 from pathlib import Path
 
 from benchmarks.stack.soak import memory_mb
 from benchmarks.support import recorded_traffic, steady_traffic
-from benchmarks.support.incident_api import export
 from benchmarks.support.servers import METERED_STACK, Server, cpu_s, running_stack
 
 WARM_UP_S = 60
 TOTAL = "total"
+CONNECTIONS = 8
+HEADERS = {"Content-Type": "application/x-protobuf"}
 
 
 @contextmanager
 def replaying(
     run: steady_traffic.Run, requests: Iterator[recorded_traffic.Request]
 ) -> Iterator[None]:
-    def send() -> None:
-        for due_s, signal, body, span_count in requests:
-            if run.stopped.wait(due_s - time.time()):
-                return
-            for server in run.servers:
-                try:
-                    export(server, signal, body)
-                except OSError as error:
-                    run.failures.append(repr(error))
-            run.spans += span_count
+    """Send over several persistent connections, so that one slow response does not lower the rate."""
+    lock = threading.Lock()
 
-    sender = threading.Thread(target=send)
-    sender.start()
-    try:
-        yield
-    finally:
-        run.stopped.set()
-        sender.join()
+    def send() -> None:
+        connections = [
+            HTTPConnection("127.0.0.1", each.otlp_http_port, steady_traffic.TIMEOUT_S)
+            for each in run.servers
+        ]
+        while True:
+            with lock:
+                due_s, signal, body, span_count = next(requests)
+                if run.stopped.wait(due_s - time.time()):
+                    return
+                run.spans += span_count
+            for each in connections:
+                steady_traffic.request(run, each, f"/v1/{signal}", body, HEADERS)
+
+    with ThreadPoolExecutor(CONNECTIONS) as pool:
+        senders = [pool.submit(send) for _ in range(CONNECTIONS)]
+        try:
+            yield
+        finally:
+            run.stopped.set()
+    for sender in senders:
+        sender.result()
 
 
 def used_s(server: Server, meter: Path) -> Counter[str]:
@@ -97,7 +107,7 @@ def main() -> None:
             )
             for checkout, meter in zip(checkouts, meters, strict=True)
         ]
-        run = steady_traffic.Run(servers)
+        run = steady_traffic.Run(servers, connections=CONNECTIONS)
         if exports:
             requests = recorded_traffic.requests(
                 exports, arguments.rate, arguments.failures
