@@ -21,12 +21,12 @@ from zerostate.units import NS_PER_S
 WINDOW_SPANS: Final = 500_000
 """The number of later spans within which a copy is reliably detected, with the default memory."""
 
-_BUCKETS: Final = 2**17
-_SLOTS: Final = 16
-"""Hashes per bucket. The table takes 16 MiB.
+_BUCKETS: Final = 2**15
+_SLOTS: Final = 38
+"""Hashes per bucket. The table takes 10 MB; smaller buckets would fill less evenly.
 
-A hash is evicted by the 16th later one in its bucket. That happens within 500,000 spans
-to 3 hashes in a million, and within a million spans to 5 in a thousand.
+A hash is evicted by the 38th later one in its bucket. That happens within 500,000 spans
+to one hash in a million, and within a million spans to one in ten.
 """
 
 _MAX_RECENT: Final = 4096

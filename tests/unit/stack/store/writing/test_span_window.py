@@ -40,11 +40,11 @@ async def durations_ms(store):
 
 def test_window_keeps_latest_hashes_of_a_full_bucket(monkeypatch):
     monkeypatch.setattr(span_window, "_BUCKETS", 1)
-    window = SpanWindow()
+    window, slots = SpanWindow(), span_window._SLOTS
 
     assert stored_count(window, 99) == 1
-    assert stored_count(window, *range(1, 17)) == 16
-    assert stored_count(window, *range(1, 17)) == 0
+    assert stored_count(window, *range(1, slots + 1)) == slots
+    assert stored_count(window, *range(1, slots + 1)) == 0
     assert stored_count(window, 99) == 1
 
 
