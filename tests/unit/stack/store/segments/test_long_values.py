@@ -31,6 +31,17 @@ def test_bloom_hashes_of_values_across_blocks_match_the_stored_format():
     assert hashes.tolist() == expected
 
 
+def test_chunks_of_a_column_change_neither_its_file_nor_its_filter(monkeypatch):
+    monkeypatch.setattr(parquet, "_ROW_GROUP_BYTES", 10_000)
+    monkeypatch.setattr(parquet, "_LARGE_COLUMN_BYTES", 10_000)
+    chunk = pa.array([f"{number:0100}" for number in range(50)]).dictionary_encode()
+    chunked = pa.table({"k:s": pa.chunked_array([chunk] * 10)})
+    whole = chunked.combine_chunks()
+
+    assert parquet.to_parquet(chunked) == parquet.to_parquet(whole)
+    assert bloom_filter.BloomFilter.of(chunked) == bloom_filter.BloomFilter.of(whole)
+
+
 def test_row_groups_are_bounded_by_the_size_of_their_values(monkeypatch):
     monkeypatch.setattr(parquet, "_ROW_GROUP_BYTES", 10_000)
     monkeypatch.setattr(parquet, "_LARGE_COLUMN_BYTES", 10_000)

@@ -83,17 +83,16 @@ def value_hash(column: str, value: str | int) -> int:
 def _hashes_of(column: str, values: pa.ChunkedArray) -> Iterator[Numbers]:
     """Yield the hashes of the distinct values of a column."""
     if pa.types.is_dictionary(values.type):
-        for chunk in values.chunks:
-            strings = chunk.dictionary
-            _, offsets, data = strings.buffers()
-            if len(strings):
-                bounds = np.frombuffer(offsets, np.int32)[strings.offset :]
-                yield _hashes(
-                    column,
-                    np.frombuffer(data or b"", np.uint8),
-                    bounds[: len(strings)],
-                    bounds[1 : len(strings) + 1],
-                )
+        strings = values.unify_dictionaries().chunk(0).dictionary
+        _, offsets, data = strings.buffers()
+        if len(strings):
+            bounds = np.frombuffer(offsets, np.int32)[strings.offset :]
+            yield _hashes(
+                column,
+                np.frombuffer(data or b"", np.uint8),
+                bounds[: len(strings)],
+                bounds[1 : len(strings) + 1],
+            )
     else:
         numbers = distinct(values.drop_null().to_numpy())
         ends = np.arange(1, len(numbers) + 1) * 8

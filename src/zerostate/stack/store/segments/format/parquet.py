@@ -96,7 +96,9 @@ def _row_groups(table: pa.Table) -> tuple[list[int], list[str]]:
     sizes = {
         name: np.concatenate([_row_bytes(chunk) for chunk in table[name].chunks])
         for name in table.column_names
-        if name not in _SHARED and table[name].nbytes > _LARGE_COLUMN_BYTES
+        # Unlike `nbytes`, this counts a dictionary once for all chunks.
+        if name not in _SHARED
+        and table[name].get_total_buffer_size() > _LARGE_COLUMN_BYTES
     }
     if not sizes:
         return [0, len(table)], []
