@@ -104,11 +104,18 @@ class ExportRequests:
         data: The concatenated requests, followed by `PADDING`.
         resources: Each ``ResourceSpans`` or ``ResourceLogs`` message without its items.
         scopes: Each ``ScopeSpans`` or ``ScopeLogs`` message without its items.
+        joints: The offsets in `data` at which further requests follow a `PADDING`.
     """
 
     data: Numbers
     resources: tuple[bytes, ...]
     scopes: tuple[bytes, ...]
+    joints: tuple[int, ...] = ()
+
+    def request(self) -> bytes:
+        """Return one request with all items."""
+        padded = np.split(self.data, self.joints)
+        return b"".join(each[: -len(PADDING)].data for each in padded)
 
     @property
     def zeros(self) -> int:
@@ -236,6 +243,7 @@ class Columns(ExportRequests):
             link_attributes=joined.rows([part.link_attributes for part in parts]),
             resources=joined.resources,
             scopes=joined.scopes,
+            joints=joined.joints,
         )
 
 
@@ -254,6 +262,11 @@ class Concatenation:
             object.__setattr__(part, "data", self.data[base : base + len(part.data)])
         if len(self.data) > _TRIM_BYTES:
             trim_allocators()
+        self.joints: Final = tuple(
+            base + joint
+            for part, base in zip(parts, self._bases.tolist(), strict=True)
+            for joint in (0, *part.joints)
+        )[1:]
         self._resource_bases = _bases([len(part.resources) for part in parts])
         self._scope_bases = _bases([len(part.scopes) for part in parts])
 
@@ -288,13 +301,13 @@ def values_at(data: Numbers, offsets: Numbers, kind: str) -> Numbers:
 
 def byte_strings(data: Numbers, starts: Numbers, ends: Numbers) -> pa.Array:
     """Return the byte strings at the given ranges, which must be in ascending order."""
-    with_gaps = _with_gaps(data, starts, ends)
-    return with_gaps.take(pa.array(np.arange(0, len(with_gaps), 2)))
+    strings = with_gaps(data, starts, ends)
+    return strings.take(pa.array(np.arange(0, len(strings), 2)))
 
 
 def distinct_strings(ranges: Iterable[Ranges]) -> tuple[Numbers, pa.Array]:
     """Dictionary-encode `byte_strings` without copying them; return indices and values."""
-    strings = pa.chunked_array([_with_gaps(*each) for each in ranges], pa.binary())
+    strings = pa.chunked_array([with_gaps(*each) for each in ranges], pa.binary())
     # The chunks of the result share one dictionary.
     chunks = [chunk for chunk in strings.dictionary_encode().chunks if len(chunk)]
     if not chunks:
@@ -331,8 +344,8 @@ def dictionary_texts(ranges: Iterable[Ranges]) -> pa.DictionaryArray:
     )
 
 
-def _with_gaps(data: Numbers, starts: Numbers, ends: Numbers) -> pa.Array:
-    # Arrow strings are contiguous, so the gaps between the ranges become null elements.
+def with_gaps(data: Numbers, starts: Numbers, ends: Numbers) -> pa.Array:
+    """Return `byte_strings` at even indices, without a copy. The gaps between them are null."""
     offsets = np.empty(2 * len(starts), np.int32)
     offsets[0::2] = starts
     offsets[1::2] = ends
@@ -346,7 +359,7 @@ def valid_texts(strings: pa.Array) -> pa.Array:
     try:
         return strings.cast(pa.string())
     except pa.ArrowInvalid:
-        texts = [raw.decode(errors="replace") for raw in strings.to_pylist()]
+        texts = [(raw or b"").decode(errors="replace") for raw in strings.to_pylist()]
         return pa.array(texts, pa.string())
 
 

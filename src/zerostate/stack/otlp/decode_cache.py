@@ -66,6 +66,7 @@ def unpack_columns(packed: bytes, body: bytes) -> Columns | None:
         data=np.frombuffer(body + PADDING, np.uint8),
         resources=parts[:resource_count],
         scopes=parts[resource_count:],
+        joints=(),
         **arrays,
     )
 

@@ -101,4 +101,5 @@ class LogColumns(ExportRequests):
             attributes=joined.rows([part.attributes for part in parts]),
             resources=joined.resources,
             scopes=joined.scopes,
+            joints=joined.joints,
         )

@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from zerostate.errors import OtlpDecodeError
 from zerostate.stack.bounds import StoreBounds
-from zerostate.stack.otlp.columns import Columns
+from zerostate.stack.otlp.columns import Columns, ExportRequests
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.model.records import END_OF_TIME_NS, Accepted
@@ -29,9 +29,12 @@ memory includes offsets, which for tiny attributes take many times the size of t
 _EARLY_SEAL_BYTES: Final = 28 * 1024 * 1024
 """The memory from which a memtable is sealed while the process has none to spare."""
 
-_MAX_MERGED_SPANS: Final = 4_096
-"""Larger tables are not merged for readers. A merge needs three times the memory of its
-requests, and may coincide with the sealing of the same memtable."""
+_MAX_MERGED_SPANS: Final = 2_048
+"""Larger tables are not merged for readers, which would convert their records again."""
+
+_MAX_JOINED_COLUMNS: Final = 2 * MAX_ATTRIBUTE_COLUMNS
+"""Tables with more attribute columns in all are converted again for a seal, so that the
+segment stays narrow enough to be compacted."""
 
 _LONG_RECORD_BYTES: Final = 2_048
 _LONG_RECORDS_BYTES: Final = 16 * 1024 * 1024
@@ -42,11 +45,39 @@ _MAX_UNDECODED_BYTES: Final = 1024 * 1024
 """Size from which deferred requests are decoded. That takes about two milliseconds."""
 
 _JOINED_PARTS: Final = 16
+_SMALL_COMMIT_BYTES: Final = 64 * 1024
+"""Size below which a commit's decoded objects take enough memory to be worth joining."""
+
+
+@final
+class _Part:
+    """Decoded requests, which can be compressed to a tenth once they are in a table."""
+
+    def __init__(self, columns: Any) -> None:  # noqa: ANN401  # depends on the signal
+        self._content = columns
+        self._starts_ns: Numbers = columns.starts()
+        self._request_bytes = 0
+
+    def starts(self) -> Numbers:
+        return self._starts_ns
+
+    def compress(self) -> None:
+        if isinstance(self._content, ExportRequests):
+            request = self._content.request()
+            self._request_bytes = len(request)
+            self._content = pa.compress(request, "zstd", asbytes=True)
+
+    def columns(self, signal: Signal) -> list[Any]:
+        content = self._content
+        if not isinstance(content, bytes):
+            return [content]
+        request = pa.decompress(content, self._request_bytes, "zstd", asbytes=True)
+        return signal.decode([request])[0]
 
 
 @dataclass(frozen=True, slots=True)
 class _Converted:
-    parts: list[Any]
+    parts: list[_Part]
     """The decoded requests, or the result of merging the copies in them."""
     identities: Numbers
     """Sorted; empty for log records."""
@@ -71,15 +102,18 @@ class Memtable:
         self.body_bytes = 0
 
         self._memory_bytes = 0
+        """The size of the decoded requests, as if none were compressed."""
 
         self.span_count = 0
+
+        self._has_unfinished = self._is_sealing = False
 
         self._first_start_ns = END_OF_TIME_NS
 
         self.undecodable: list[bytes] = []
         """Replayed requests that failed to decode; sealing quarantines them."""
 
-        self._decoded: list[Any] = []
+        self._decoded: list[_Part] = []
         self._deferred: list[bytes] = []
         """Published requests that follow those in `_decoded`."""
         self._deferred_bytes = 0
@@ -96,10 +130,20 @@ class Memtable:
         self._convert_lock = Lock()
 
     @property
-    def published(self) -> list[Any]:
-        """The columns of the published requests."""
+    def published(self) -> list[_Part]:
         self.decode_deferred()
         return self._decoded
+
+    def columns(self, parts: Sequence[_Part] | None = None) -> list[Any]:
+        """Return the columns of `parts`, by default of all published requests."""
+        parts = self.published if parts is None else parts
+        return [columns for part in parts for columns in part.columns(self._signal)]
+
+    @property
+    def has_unfinished(self) -> bool:
+        """Whether a published span has no end time or no duration."""
+        self.decode_deferred()
+        return self._has_unfinished
 
     @property
     def first_start_ns(self) -> int:
@@ -119,15 +163,18 @@ class Memtable:
         """Make the staged requests visible. `logged` holds their WAL entry ids."""
         self.decode_deferred()
         self._add(self.staged)
-        self._count(sum(map(len, bodies)), logged, sum(map(len, self.staged)))
+        body_bytes = sum(map(len, bodies))
+        self._count(body_bytes, logged, sum(map(len, self.staged)))
         self.staged = []
+        join = self._signal.join if body_bytes < _SMALL_COMMIT_BYTES else None
         # A writer does not wait for a reader.
-        if (join := self._signal.join) and self._convert_lock.acquire(blocking=False):
+        if join and self._convert_lock.acquire(blocking=False):
             try:
                 first = max(self._converted_count, self._joined_count)
-                if len(parts := self._decoded[first:]) >= _JOINED_PARTS:
+                if len(self._decoded) - first >= _JOINED_PARTS:
+                    parts = self.columns(self._decoded[first:])
                     joined = join(parts)
-                    self._decoded = [*self._decoded[:first], joined]
+                    self._decoded = [*self._decoded[:first], _Part(joined)]
                     self._joined_count = first + 1
                     freed_bytes = sum(part.memory_bytes for part in parts)
                     self._memory_bytes += joined.memory_bytes - freed_bytes
@@ -159,11 +206,13 @@ class Memtable:
                 self._add(self._signal.decode(self._deferred)[0])
                 self._deferred, self._deferred_bytes = [], 0
 
-    def _add(self, parts: list[Any]) -> None:
-        for columns in parts:
-            first_ns = int(columns.starts().min())
-            self._first_start_ns = min(self._first_start_ns, first_ns)
+    def _add(self, decoded: list[Any]) -> None:
+        parts = list(map(_Part, decoded))
+        for columns, part in zip(decoded, parts, strict=True):
+            self._first_start_ns = min(self._first_start_ns, int(part.starts().min()))
             self._memory_bytes += columns.memory_bytes
+            if self._signal.has_copies and (columns.ends() <= part.starts()).any():
+                self._has_unfinished = True
         self._decoded += parts
         if self.journal and parts:
             self.journal.note_arrival(np.concatenate([e.starts() for e in parts]))
@@ -197,7 +246,8 @@ class Memtable:
 
     def to_segment(self) -> Segment:
         """Return all published spans as a single in-memory segment."""
-        segment = self._from_converted() or self._signal.segment(self.published)
+        self._is_sealing = True
+        segment = self._from_converted() or self._signal.segment(self.columns())
         return replace(segment, request_bytes=self.body_bytes)
 
     def _from_converted(self) -> Segment | None:
@@ -226,11 +276,12 @@ class Memtable:
                 self._converted_count += len(new)
             return tuple(converted.segment for converted in self._converted)
 
-    def _convert(self, parts: list[Any]) -> None:
-        kept, spans = list(self._converted), sum(map(len, parts))
-        keys = np.empty(0, np.uint64)
+    def _convert(self, parts: list[_Part]) -> None:
+        kept, source = list(self._converted), self.columns(parts)
+        spans, keys = sum(map(len, source)), np.empty(0, np.uint64)
         if self._signal.has_copies:
-            keys = np.concatenate([*map(identities, Columns.blocks(parts))])
+            source = Columns.blocks(source)
+            keys = np.sort(np.concatenate([*map(identities, source)]))
         while kept and (
             kept[-1].segment.span_count <= min(spans, _MAX_MERGED_SPANS)
             or any(_overlap(keys, earlier.identities) for earlier in kept)
@@ -238,13 +289,19 @@ class Memtable:
             earlier = kept.pop()
             spans += earlier.segment.span_count
             parts = earlier.parts + parts
-            keys = np.concatenate((earlier.identities, keys))
-        source, keys = parts, np.sort(keys)
+            source = self.columns(earlier.parts) + source
+            keys = np.sort(np.concatenate((earlier.identities, keys)))
         if (keys[1:] == keys[:-1]).any():
-            source = merged_blocks(parts)
+            source = merged_blocks(source)
             # Keep the result only if it saves merging the same copies again.
             if sum(map(len, source)) < spans:
-                parts = source
+                parts = list(map(_Part, source))
+        elif spans > _MAX_MERGED_SPANS and not (
+            self._is_sealing or self._has_unfinished
+        ):
+            # Only a late copy needs these requests again.
+            for part in parts:
+                part.compress()
         segment = self._signal.segment(source)
         self._converted = [*kept, _Converted(parts, keys, segment)]
 
@@ -264,7 +321,7 @@ def max_request_bytes(bounds: StoreBounds, span_count: int) -> int:
 
 def _can_join(parts: Sequence[Segment]) -> bool:
     columns = frozenset().union(*(part.labels.columns.values for part in parts))
-    return bool(parts) and len(columns) <= MAX_ATTRIBUTE_COLUMNS
+    return bool(parts) and len(columns) <= _MAX_JOINED_COLUMNS
 
 
 def _overlap(keys: Numbers, ordered: Numbers) -> bool:

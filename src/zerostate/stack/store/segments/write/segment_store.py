@@ -360,7 +360,7 @@ class SegmentStore:
         if has_expired or damaged != self._seen_damaged:
             # A span that was deleted or is unreadable must be accepted again.
             window.reset(
-                [part for memtable in version.memtables for part in memtable.published]
+                [part for memtable in version.memtables for part in memtable.columns()]
             )
         self._seen_retired_spans, self._seen_damaged = retired, damaged
 

@@ -83,6 +83,7 @@ LOG_RECORDS: Final = Signal(
     reindex_logs,
     "time_ns",
     "log records",
+    join=LogColumns.join,
     is_outdated=lacks_readings,
     upgrade=with_readings,
 )

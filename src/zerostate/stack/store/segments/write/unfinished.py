@@ -48,11 +48,10 @@ def split_unfinished(
     is how Zipkin reports a start, moves only once, because it may also have finished. At
     most a quarter of a memtable moves, preferring the former and then the newest.
     """
-    parts: list[Columns] = memtable.published
-    masks = [part.ends() <= part.starts() for part in parts]
-    if not any(mask.any() for mask in masks):
+    if not memtable.has_unfinished:
         return None
-    is_open = np.concatenate(masks)
+    parts: list[Columns] = memtable.columns()
+    is_open = np.concatenate([part.ends() <= part.starts() for part in parts])
     keys = np.concatenate([identities(part) for part in parts])
     has_end = np.concatenate(
         [part.values(Spans(*part.spans).end, "<u8") > 0 for part in parts]
@@ -94,9 +93,9 @@ def without_moved(replayed: list[Memtable]) -> list[Memtable]:
     """
     result, later = replayed[-1:], np.empty(0, np.int64)
     for memtable in replayed[-2::-1]:
-        later = np.concatenate((later, message_hashes(result[0].published)))
-        is_moved = np.isin(message_hashes(memtable.published), later)
-        result.insert(0, memtable.with_only(_without(memtable.published, is_moved)))
+        later = np.concatenate((later, message_hashes(result[0].columns())))
+        is_moved = np.isin(message_hashes(memtable.columns()), later)
+        result.insert(0, memtable.with_only(_without(memtable.columns(), is_moved)))
     return result
 
 
