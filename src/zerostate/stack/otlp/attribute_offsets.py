@@ -1,8 +1,10 @@
 """Vectorised lookup of attribute keys and values in serialized requests."""
 
+from functools import cached_property
 from typing import Final
 
 import numpy as np
+import pyarrow as pa
 from opentelemetry.proto.common.v1 import common_pb2
 
 from zerostate.stack.otlp.columns import (
@@ -10,6 +12,7 @@ from zerostate.stack.otlp.columns import (
     distinct_strings,
     valid_texts,
     values_at,
+    with_gaps,
 )
 from zerostate.stack.otlp.fields import PADDING, Numbers, read_varints
 from zerostate.stack.otlp.model import KeyValue
@@ -131,6 +134,15 @@ class AttributeOffsets:
         if kind == BOOL:
             return key, bool(self.data[start])
         return key, float(self.doubles(np.array([row]))[0])
+
+    def texts(self, rows: Numbers) -> pa.Array:
+        """Return the values of `rows`, which must be of kind `TEXT`."""
+        return self._texts.take(2 * rows)
+
+    @cached_property
+    def _texts(self) -> pa.Array:
+        starts = np.where(self.kinds == TEXT, self.value_begins, self.ends)
+        return valid_texts(with_gaps(self.data, starts, self.ends))
 
     def doubles(self, rows: Numbers) -> Numbers:
         """Return the values of `rows`, which must be of kind `DOUBLE`."""

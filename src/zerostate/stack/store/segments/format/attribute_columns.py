@@ -15,7 +15,7 @@ from zerostate.stack.otlp.attribute_offsets import (
     TEXT,
     AttributeOffsets,
 )
-from zerostate.stack.otlp.columns import Ranges, byte_strings, valid_texts
+from zerostate.stack.otlp.columns import Ranges
 from zerostate.stack.otlp.fields import Numbers
 from zerostate.stack.store.model.json_text import key_text, value_text
 from zerostate.stack.store.segments.format.arrays import masked
@@ -141,20 +141,20 @@ def _values(pairs: AttributeOffsets, rows: Numbers, suffix: str) -> pa.Array:
             list(map(value_text, values)) if suffix == "j" else values,
             ATTRIBUTE_TYPES[suffix],
         )
-    starts = pairs.value_begins[rows]
     if suffix == "s":
-        return valid_texts(byte_strings(pairs.data, starts, pairs.ends[rows]))
+        return pairs.texts(rows)
     if suffix == "i":
         return pa.array(pairs.numbers[rows])
     if suffix == "b":
-        return pa.array(pairs.data[starts] != 0)
+        return pa.array(pairs.data[pairs.value_begins[rows]] != 0)
     return pa.array(pairs.doubles(rows))
 
 
 def _json_values(pairs: AttributeOffsets, rows: Numbers, suffixes: Numbers) -> pa.Array:
     """Return the `value_text` of the pairs at `rows`, given their type suffix indices."""
     texts = []
-    for number, suffix in enumerate(_SUFFIXES):
+    for number in np.bincount(suffixes).nonzero()[0].tolist():
+        suffix = _SUFFIXES[number]
         values = _values(pairs, rows[suffixes == number], suffix)
         if suffix == "s" and not _needs_escapes(values):
             values = pc.binary_join_element_wise('"', values, '"', "")

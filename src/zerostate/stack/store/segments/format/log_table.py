@@ -124,7 +124,7 @@ def _severities(table: pa.Table) -> dict[tuple[str, Operation], int]:
     keys = ["service", "severity", "severity_text", "field_severity"]
     is_read = keys[-1] in table.column_names and not table[keys[-1]].null_count
     keys = keys if is_read else keys[:2]
-    grouped = table.select(keys).unify_dictionaries().group_by(keys)
+    grouped = table.select(keys).unify_dictionaries().group_by(keys, use_threads=False)
     counts = Counter[tuple[str, Operation]]()
     for row in grouped.aggregate([([], "count_all")]).to_pylist():
         entry = Operation("", row["severity"])

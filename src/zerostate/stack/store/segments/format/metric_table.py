@@ -121,7 +121,11 @@ def metric_segment_of(table: pa.Table) -> Segment:
     keys = ["service", "name"]
     counts = Counter[tuple[str, Operation]]()
     pairs = table.select(keys).unify_dictionaries()
-    for row in pairs.group_by(keys).aggregate([([], "count_all")]).to_pylist():
+    for row in (
+        pairs.group_by(keys, use_threads=False)
+        .aggregate([([], "count_all")])
+        .to_pylist()
+    ):
         counts[row["service"], Operation(row["name"], 0)] += row["count_all"]
     times, unused = pc.min_max(table["time_ns"]).as_py(), Listing(frozenset[str]())
     return Segment(

@@ -66,7 +66,11 @@ class Segment:
         starts = pc.min_max(table["start_ns"]).as_py()
         links = pc.list_flatten(table["links"])
         keys = ("service", "operation", "kind")
-        counts = table.select(keys).group_by(keys).aggregate([([], "count_all")])
+        counts = (
+            table.select(keys)
+            .group_by(keys, use_threads=False)
+            .aggregate([([], "count_all")])
+        )
         return cls(
             span_count=table.num_rows,
             first_start_ns=starts["min"],
