@@ -24,6 +24,12 @@ _ENTRY_BYTES: Final = 270
 _SHARED: Final = (type, ModuleType, FunctionType, MethodType, Enum)
 """Objects that exist whether or not they are cached, and refer to the entire program."""
 
+_SMALL_BYTES: Final = 4 * 10**6
+"""Size up to which a cache also keeps its idle entries."""
+
+_MARKER: Final[Any] = object()
+"""The key of an entry that is more recent than all idle ones."""
+
 _Key = TypeVar("_Key", bound=Hashable)
 _Value = TypeVar("_Value")
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -66,14 +72,28 @@ class Cache(ABC):
     def shrink(self, max_bytes: int) -> None:
         """Evict entries until at most `max_bytes` remain. Must be thread-safe."""
 
+    def evict_idle(self) -> None:
+        """Evict what was not used since the last call; everything, if that is unknown."""
+        self.shrink(_SMALL_BYTES)
+
 
 _caches: Final[set[ref[Cache]]] = set()
 
 
+def _unpinned() -> list[Cache]:
+    alive = (each() for each in _caches.copy())
+    return [each for each in alive if each is not None and not each.is_pinned]
+
+
+def evict_idle_entries() -> None:
+    """Apply `Cache.evict_idle` to the caches of the process."""
+    for each in _unpinned():
+        each.evict_idle()
+
+
 def shrink_caches(excess_bytes: int, min_bytes: int) -> None:
     """Evict `excess_bytes` from the largest caches of the process, which keep `min_bytes` in all."""
-    sizes = {c: c.used_bytes for each in _caches.copy() if (c := each()) is not None}
-    sizes = {each: size for each, size in sizes.items() if not each.is_pinned}
+    sizes = {each: each.used_bytes for each in _unpinned()}
     left_bytes = max(min_bytes, sum(sizes.values()) - excess_bytes)
     # Each may keep an equal share of what the smaller ones leave.
     for index, each in enumerate(sorted(sizes, key=sizes.__getitem__)):
@@ -127,6 +147,13 @@ class LruCache(Cache, Generic[_Key, _Value]):
             while self._entries.currsize > max_bytes:
                 self._entries.popitem()
 
+    @override
+    def evict_idle(self) -> None:
+        with self._lock:
+            while _MARKER in self._entries and self.used_bytes > _SMALL_BYTES:
+                self._entries.popitem()
+            self._entries[_MARKER] = _MARKER, 0
+
 
 @final
 class _Memo(Cache):
@@ -146,6 +173,10 @@ class _Memo(Cache):
                 self._clear()
                 self.used_bytes = 0
             self.used_bytes += added_bytes
+
+    @override
+    def evict_idle(self) -> None:
+        """Keep all entries, because the busy ones would be cleared too."""
 
 
 def memoise(

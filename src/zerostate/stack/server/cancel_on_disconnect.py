@@ -5,6 +5,8 @@ from typing import Final, final
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from zerostate.stack.server.memory_budget import MEMORY
+
 _QUERY_PREFIXES: Final = ("/api/", "/tempo/")
 """Path prefixes of potentially slow queries."""
 
@@ -35,6 +37,7 @@ class CancelOnDisconnect:
         if not is_query(scope):
             await self._app(scope, receive, send)
             return
+        MEMORY.note_query()
         exchange = _Exchange(receive, send)
         timer = asyncio.get_running_loop().call_later(_WATCH_AFTER_S, exchange.watch)
         try:

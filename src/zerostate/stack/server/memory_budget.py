@@ -13,7 +13,7 @@ from threading import Lock
 from time import monotonic
 from typing import Final, final
 
-from zerostate._base.caches import shrink_caches
+from zerostate._base.caches import evict_idle_entries, shrink_caches
 from zerostate._base.platform.memory import used_bytes
 from zerostate.stack.server.allocator import (
     disable_thread_caches,
@@ -62,6 +62,12 @@ WATCH_INTERVAL_S: Final = 0.1
 
 _IDLE_INTERVAL_S: Final = 1
 _RELEASE_INTERVAL_S: Final = 5
+
+_EVICTION_INTERVAL_S: Final = 60
+"""Time between evictions of idle cache entries. The evaluation rarely returns to older spans."""
+
+_VIEWER_PAUSE_S: Final = 900
+"""Time after a query in which idle entries are kept, because a viewer may return to them."""
 
 _COLLECTION_INTERVAL_S: Final = 120
 """Time between full garbage collections without spare memory. The stack's thresholds make
@@ -115,7 +121,9 @@ class MemoryBudget:
         self.bodies: Final = Pool(MAX_BODY_BYTES)
         self.results: Final = Pool(MAX_RESULT_BYTES, after=self.bodies)
         self._lowest_bytes = used_bytes()
+        self._highest_bytes = 0
         self._collected_s = self._released_s = -math.inf
+        self._eviction_due_s = monotonic() + _EVICTION_INTERVAL_S
 
     def set_limit(self, total_bytes: int, hard_bytes: float = math.inf) -> None:
         """Set the budget, before the store and the servers are created.
@@ -146,8 +154,19 @@ class MemoryBudget:
         """Keep ingestion and background work within the budget, until cancelled."""
         await PERIODIC.repeat("memory", self.check, _IDLE_INTERVAL_S)
 
+    def note_query(self) -> None:
+        self._eviction_due_s = monotonic() + _VIEWER_PAUSE_S
+
     async def check(self) -> float | None:
         """Release memory if little is spare, and then return the time until the next check."""
+        if monotonic() > self._eviction_due_s:
+            self._eviction_due_s = monotonic() + _EVICTION_INTERVAL_S
+            await asyncio.to_thread(evict_idle_entries)
+            await asyncio.to_thread(trim_allocators)
+        if (now_bytes := used_bytes()) > self._highest_bytes + _GROWTH_BYTES:
+            # That takes 50 ms, and pays off only after the first use of some code.
+            self._highest_bytes = now_bytes
+            await asyncio.to_thread(release_library_pages)
         spare_bytes = self.spare_bytes()
         surplus_bytes = self._hard_bytes - self.total_bytes
         self.is_exhausted = -spare_bytes > surplus_bytes + self._peak_bytes // 2

@@ -126,8 +126,43 @@ def test_a_process_that_stays_large_is_not_trimmed_again(cache, monkeypatch):
     trim.assert_called()
 
 
+def test_library_pages_are_released_only_at_a_new_peak(monkeypatch):
+    release, used_bytes = Mock(), Mock(return_value=0)
+    monkeypatch.setattr(memory_budget, "release_library_pages", release)
+    monkeypatch.setattr(memory_budget, "used_bytes", used_bytes)
+    budget, counts = MemoryBudget(), []
+
+    for used_mb in (200, 150, 230, 240):
+        used_bytes.return_value = used_mb * MB
+        asyncio.run(budget.check())
+        counts.append(release.call_count)
+
+    assert counts == [1, 1, 1, 2]
+
+
+@pytest.mark.parametrize(("has_viewer", "cached_mb"), [(False, 10), (True, 100)])
+def test_idle_entries_are_evicted_only_without_a_viewer(
+    cache, monkeypatch, has_viewer, cached_mb
+):
+    monotonic = Mock(return_value=0)
+    monkeypatch.setattr(memory_budget, "monotonic", monotonic)
+    cache.shrink(100 * MB)
+    budget = MemoryBudget()
+    if has_viewer:
+        budget.note_query()
+
+    for now_s in (61, 122):
+        monotonic.return_value = now_s
+        for key in range(150, 160):
+            cache.get(key)
+        asyncio.run(budget.check())
+
+    assert cache.used_bytes == cached_mb * MB
+
+
 def test_garbage_is_collected_only_once_per_interval(cache, monkeypatch):
-    collect, monotonic = Mock(), Mock()
+    collect, monotonic = Mock(), Mock(return_value=0)
+    monkeypatch.setattr(memory_budget, "evict_idle_entries", Mock())
     monkeypatch.setattr(memory_budget, "gc", Mock(collect=collect))
     monkeypatch.setattr(memory_budget, "monotonic", monotonic)
     budget, counts = MemoryBudget(), []
