@@ -6,8 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from benchmarks.support.servers import Server
 from benchmarks.support.steady_traffic import TIMEOUT_S, Run, request
-from zerostate.stack.api.live_views import DEFAULT_VIEWS
-from zerostate.stack.api.shared_views import PATHS
+from zerostate.stack.api.live_views import DEFAULT_VIEWS, SHARED_PATHS
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 
 PAGES = tuple(DEFAULT_VIEWS)
@@ -45,7 +44,7 @@ def load_page(
         target = f"{url.path}?{url.query}"
         if hours and view.length_ns == hours * 60 * MINUTE_NS:
             target = target.replace("step=1m", f"step={hours}m")
-        if is_refresh and view.path in PATHS:
+        if is_refresh and view.path in SHARED_PATHS:
             target += "&maxAge=5s"
         if view.path.endswith("findings") and not is_refresh:
             target += "&preview=true"

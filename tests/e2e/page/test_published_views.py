@@ -10,6 +10,7 @@ from starlette.requests import Request
 from kit.page.spans import sample_traces, send
 from kit.processes.stack import StackProcess
 from zerostate.stack.api.live_views import BOUNDS, DEFAULT_VIEWS, LiveView
+from zerostate.stack.api.shared_views import waits
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
 
@@ -38,7 +39,8 @@ def own_page(browser):
 def view_of(url, now_ns):
     parts = urlsplit(url)
     scope = {"type": "http", "path": parts.path, "query_string": parts.query.encode()}
-    return LiveView.of(Request(scope | {"headers": []}), now_ns)
+    request = Request(scope | {"headers": []})
+    return None if waits(request) else LiveView.of(request, now_ns)
 
 
 @pytest.mark.parametrize("name", PAGES)

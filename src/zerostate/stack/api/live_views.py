@@ -7,7 +7,6 @@ from urllib.parse import urlencode
 from starlette.requests import Request
 
 from zerostate.stack.api.params import get_param
-from zerostate.stack.api.shared_views import PATHS, accepted_age_ns, waits
 from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.derived.scheduler import INTERVAL_S
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
@@ -16,14 +15,19 @@ from zerostate.units import NS_PER_S, NS_PER_US
 INCIDENTS: Final = "/api/zs/incidents"
 _SUMMARIES: Final = "/api/v3/trace-summaries"
 
+SHARED_PATHS: Final = frozenset(
+    f"/api/zs/{name}"
+    for name in ("errors", "findings", "incidents", "service-graph", "services")
+)
+"""The routes whose responses are also shared if they are not live views."""
+
 BOUNDS: Final = {
-    **dict.fromkeys([*PATHS, "/api/zs/tasks"], ("start", "end")),
+    **dict.fromkeys([*SHARED_PATHS, "/api/zs/tasks"], ("start", "end")),
     _SUMMARIES: ("query.startTimeMin", "query.startTimeMax"),
 }
 """The routes of live views, and the parameters of their range."""
 
 _IGNORED: Final = frozenset({"since", "maxAge", "wait", "preview"})
-"""A complete response also serves a request for a preview."""
 
 
 class LiveView(NamedTuple):
@@ -42,15 +46,12 @@ class LiveView(NamedTuple):
 
     @classmethod
     def of(cls, request: Request, now_ns: int) -> Self | None:
-        """Return the view of a request, or None if the request needs a response of its own.
+        """Return the view of a request, or None if its range does not move with the present.
 
         Raises:
             InvalidQueryError: A parameter is malformed.
         """
         params, names = request.query_params, BOUNDS[request.url.path]
-        max_age = get_param(params, "maxAge")
-        if waits(request) or (max_age and not accepted_age_ns(request)):
-            return None
         start_ns, end_ns = bounds_ns(params, now_ns, *names)
         # The clock of a browser may be slightly wrong.
         if abs(end_ns - now_ns) > INTERVAL_S * NS_PER_S or start_ns >= end_ns:

@@ -29,7 +29,6 @@ from zerostate.stack.api.native.trace.critical_path import CriticalPathApi
 from zerostate.stack.api.native.trace.links import LinksApi
 from zerostate.stack.api.native.trace.outlines import OutlinesApi
 from zerostate.stack.api.native.trace.profiles import ProfilesApi
-from zerostate.stack.api.published_views import PublishedViews
 from zerostate.stack.api.responses import NOT_FOUND, v1_error, v1_errors
 from zerostate.stack.api.shared_views import SharedViews
 from zerostate.stack.derived.data import DerivedData
@@ -83,9 +82,9 @@ def query_routes(
         deletions = reader.analysis.generation, analyses.data.feed.is_deleting()
         return deletions, errors.decisions(), incidents.decisions
 
-    shared = SharedViews(clock, version, analyses.data.sources.rejections_s)
-    published = PublishedViews(clock, version, analyses.data.is_busy)
-    analyses.scheduler.publish_next = published.publish_next
+    data = analyses.data
+    views = SharedViews(clock, version, data.is_busy, data.sources.rejections_s)
+    analyses.scheduler.publish_next = views.publish_next
     routes = [
         # First, because routes are tried in order and these have the cheapest requests.
         *V1Api(reader, clock).routes(),
@@ -113,7 +112,7 @@ def query_routes(
         Route("/api/transform", v1_errors(transform), methods=["POST"]),
         Route("/api/{rest:path}", _unknown),
     ]
-    return published.routes(shared.routes(routes))
+    return views.routes(routes)
 
 
 async def _unknown(request: Request) -> Response:

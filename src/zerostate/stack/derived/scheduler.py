@@ -4,10 +4,7 @@ The evaluator's queries have their own thread, so they do not queue behind slow 
 If a read times out, the unread minutes become a backlog. A change whose spans cannot be
 read in time is reported from its summaries, and explained later.
 
-Between rounds, the responses of live views are published, for a minute after their last
-request. The default views are also published without a viewer. Publishing takes at most
-a quarter of the time. A response is computed on request if it is missing or stale, or
-after a deletion or a triage decision.
+Between rounds, the responses of live views are published; see `api.shared_views`.
 """
 
 import asyncio

@@ -13,8 +13,8 @@ from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.api.live_views import DEFAULT_VIEWS
 from zerostate.stack.api.partial_results import PartialResults
-from zerostate.stack.api.published_views import PublishedViews
 from zerostate.stack.api.routes import query_routes
+from zerostate.stack.api.shared_views import SharedViews
 from zerostate.stack.api.time_range import bounds_ns
 from zerostate.stack.derived import data
 from zerostate.stack.store.context.omissions import report_omission
@@ -34,7 +34,7 @@ class _Stack:
         self.clock, self.version, self.is_busy = Clock(10), 0, True
         self.path, self.cost_s, self.status = path, cost_s, 200
         self.computed = []
-        self.views = PublishedViews(
+        self.views = SharedViews(
             self.clock, lambda: self.version, lambda: self.is_busy
         )
         routes = self.views.routes([Route(path, self._compute)])
@@ -187,10 +187,10 @@ def test_view_without_viewers_is_dropped_and_a_default_is_published_less_often()
     stack = _Stack()
     stack.number(**WEB)
 
-    rounds = [stack.round() for _ in range(8)]
+    rounds = [stack.round() for _ in range(14)]
 
-    assert [each.count("web") for each in rounds] == [1, 1, 1, 0, 0, 0, 0, 0]
-    assert [each.count(None) for each in rounds] == [1, 0, 0, 0, 0, 0, 1, 0]
+    assert [at for at, each in enumerate(rounds) if "web" in each] == [0, 1, 2]
+    assert [at for at, each in enumerate(rounds) if None in each] == [0, 12]
     assert stack.get(**stack.last_minutes(60)).headers["Age"] == "20"
     assert stack.round() == [None]
 
@@ -278,24 +278,12 @@ def test_response_that_began_before_a_deletion_is_not_served_after_it():
         computed.append(len(computed))
         return JSONResponse(computed[-1])
 
-    views = PublishedViews(Clock(10), lambda: bool(computed), lambda: True)
+    views = SharedViews(Clock(10), lambda: bool(computed), lambda: True)
     client = _client(Starlette(routes=views.routes([Route(ERRORS, overtaken)])))
 
     numbers = [asyncio.run(client.get(ERRORS, params=WEB)).json() for _ in range(3)]
 
     assert numbers == [0, 1, 1]
-
-
-def test_age_includes_that_of_a_shared_response():
-    clock = Clock(10)
-
-    async def shared(_request):
-        return JSONResponse([], headers={"Age": "12"})
-
-    routes = PublishedViews(clock, int, lambda: True).routes([Route(ERRORS, shared)])
-    response = asyncio.run(_client(Starlette(routes=routes)).get(ERRORS, params=WEB))
-
-    assert response.headers.get_list("Age") == ["12"]
 
 
 def test_each_stage_of_a_deletion_invalidates_the_routes_responses(monkeypatch):

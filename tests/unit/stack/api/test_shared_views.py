@@ -32,7 +32,7 @@ class _View:
         self.is_released = asyncio.Event()
         self.is_released.set()
         self.rejections_s = []
-        views = SharedViews(self.clock, int, rejections_s=self.rejections_s)
+        views = SharedViews(self.clock, int, lambda: False, self.rejections_s)
         routes = views.routes([Route(ERRORS, self._compute)])
         self.client = _client(PartialResults(Starlette(routes=routes), dict))
 
