@@ -38,13 +38,13 @@ conventions: |
 
   A response includes all data that was acknowledged before the request. A client that polls can waive this with
   `maxAge`, on the routes that list it. It may then receive the response to an otherwise equal request that is at most
-  that much older, and whose `start` and `end` differ by no more than that. The `Age` header gives the age of a shared
+  that much older, and whose `start` and `end` differ by no more than that. The `Age` header gives the age of a
   response in seconds. Requests that wait for a computation share its timeout or error.
   Deletions and triage decisions take effect at once. The web UI's automatic refresh uses `5s`.
 
   Incidents and error groups wait for the evaluation of that data. With `wait=false`, as in the web UI, they are the
   stored results of the last round, which is normally at most 20 s old. `/api/zs/evaluation` has their age.
-  Above 500 spans per second, a failure or rejection that a span's status does not show can be a round late, even with waiting.
+  Above 500 spans per second, `wait=false` also leaves the newest [requests](requests.md#precision) and statements to the next round.
 
   At such rates, a *live view* returns the response that the stack has [published](../internals/derived-data.md#published-views) last, whose range ended
   `Age` seconds ago. It is a request with `wait=false` whose range ends now, and has either no `start` or one on a whole minute. This applies to

@@ -1,7 +1,11 @@
-"""Digests of counters, which views read together with the minutes that are not stored yet."""
+"""Digests of counters, which views read together with the minutes that are not stored yet.
+
+A view brings the changed minutes of its range up to date. Only if that is costly, and the
+view does not wait, it takes the counters of the last round.
+"""
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from itertools import accumulate
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -18,10 +22,10 @@ from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.units import NS_PER_S
 
 _MAX_AWAITED_SPANS: Final = 500_000
-"""A view that waits asks for at most this many spans, which are counted in a few seconds."""
+"""A view asks for at most this many spans, which are counted in a few seconds."""
 
 _MAX_BRIEF_SPANS: Final = 100_000
-"""A view that does not wait leaves a larger backlog to the rounds."""
+"""A view that does not wait would only compete with the rounds for a larger backlog."""
 
 _MAX_EXACT_NS: Final = 180 * MINUTE_NS
 """Rounding to minutes extends a longer range by about 1 % at most."""
@@ -41,15 +45,13 @@ class Recent(NamedTuple, Generic[_Counters]):
 
     Attributes:
         replaced: The minutes whose stored counters must not be used.
-        outdated: The minutes whose counters are missing, or lack the newest spans.
-        is_polled: Whether the feed has all acknowledged spans.
+        outdated: The minutes whose counters are missing, or may lack the newest spans.
         is_complete: Whether only open minutes lag, and by at most a round.
     """
 
     counters: dict[int, _Counters]
     replaced: set[int]
     outdated: set[int]
-    is_polled: bool
     is_complete: bool
 
 
@@ -84,7 +86,7 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
             return None
         # The view reports a feed that fails when it reads the counters.
         with suppress(ZeroStateError), self.data.reporting_damage():
-            if self._polls(waits=waits):
+            if self._updates(waits=waits):
                 await self._poll()
         counts = self._feed.state.counts
         if counts.get(minutes[0], 0) > _MAX_PARTIAL_SPANS:
@@ -101,12 +103,16 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
         starts_ns = range(start_ns, end_ns)
         return None if starts_ns == whole_ns else starts_ns
 
-    def _polls(self, *, waits: bool) -> bool:
-        # A shared database has no version, and is too costly to poll for each refresh.
-        # So is a busy store.
-        is_followed = self.data.is_scheduled and self._feed.state.entries
-        is_cheap = self._feed.version is not None and not self.data.is_busy()
-        return waits or is_cheap or not is_followed
+    def _updates(self, *, waits: bool) -> bool:
+        """Return whether a view brings its minutes up to date, or leaves that to the rounds."""
+        has_rounds = self.data.is_scheduled and self._feed.state.entries
+        is_costly = (
+            self.data.is_busy()
+            or max(self.backlog, self._evaluator.backlog) > _MAX_BRIEF_SPANS
+            # A shared database reports no changes, so a poll counts all its spans.
+            or self._feed.version is None
+        )
+        return waits or not (has_rounds and is_costly)
 
     async def _poll(self) -> bool:
         """Return False if the feed cannot advance, as on a full disk, but has a stored state."""
@@ -118,32 +124,19 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
             return False
         return True
 
-    def _may_lag(self, *, waits: bool) -> bool:
-        """Return whether a view accepts the last round's counters of the open minutes."""
-        return not waits
-
-    def _predictable(self, _minutes: range, _state: FeedState, /) -> set[int]:
-        """Return the open minutes that a view can estimate before a round has read them."""
-        return set()
-
     async def _recent(
         self, minutes: range, starts_ns: range | None, *, waits: bool
     ) -> Recent[_Counters]:
         """Ask for the minutes that have changed. `starts_ns` is the result of `counted_range`."""
-        polls = self._polls(waits=waits)
-        is_polled = polls and await self._poll()
+        updates = self._updates(waits=waits)
+        is_polled = updates and await self._poll()
         state = self._feed.state
         parts = partial_minutes(starts_ns)
-        changed = {
-            n for n in await self._outdated(state) if n in minutes
-        } - parts.keys()
-        wanted = changed & state.counts.keys()
-        if self.data.is_scheduled and self._may_lag(waits=waits):
-            open_minutes = range(self._first_open_minute(), minutes.stop)
-            wanted -= self._offered(open_minutes, state).keys()
-            wanted -= self._predictable(open_minutes, state)
-        affordable = self._affordable(self.unread(wanted, state), state, waits=waits)
-        await self._readings.supply(self, affordable, state)
+        changed = {n for n in await self._outdated(state) if n in minutes}
+        changed -= parts.keys()
+        if updates:
+            newest = _newest(self.unread(changed & state.counts.keys(), state), state)
+            await self._readings.supply(self, newest, state)
         unread = set(self.unread(changed, state))
         counters = self._offered(minutes, state)
         for minute in parts.keys() & state.counts.keys():
@@ -153,13 +146,15 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
                     minute, parts[minute], state
                 )
             counters |= await asyncio.to_thread(self._extract, [minute], reading, state)
-        return Recent(
-            counters,
-            replaced=unread | counters.keys() | parts.keys(),
-            outdated=unread & state.counts.keys(),
-            is_polled=is_polled,
-            is_complete=is_polled == polls and unread.isdisjoint(wanted),
-        )
+        outdated = unread & state.counts.keys()
+        is_complete = is_polled and not outdated
+        if not updates:
+            present = self._clock.wall_ns() // MINUTE_NS
+            open_minutes = set(range(self._first_open_minute(), present + 1))
+            is_complete = outdated <= open_minutes
+            outdated |= {each for each in open_minutes if each in minutes}
+        replaced = unread | counters.keys() | parts.keys()
+        return Recent(counters, replaced, outdated, is_complete)
 
     def _offered(self, minutes: range, state: FeedState) -> dict[int, _Counters]:
         """Return the counters that are not stored yet, unless some of their spans are gone."""
@@ -170,21 +165,14 @@ class MinuteCounters(MinuteDigests[_Counters, _Counters, _Digest]):
                 if minute in minutes and self._is_intact(minute, state)
             }
 
-    def _affordable(
-        self, minutes: Collection[int], state: FeedState, *, waits: bool
-    ) -> list[int]:
-        """Return the newest minutes that can be counted while a view waits."""
-        has_rounds = self.data.is_scheduled and not self.health.problem
-        limit = _MAX_AWAITED_SPANS if waits else _MAX_BRIEF_SPANS
-        if has_rounds and not waits and self.data.is_busy():
-            return []
-        newest = sorted(minutes, reverse=True)
-        # Choosing a sample costs about as much as counting it.
-        totals = accumulate(
-            min(state.counts[n], 2 * MAX_UNSAMPLED_SPANS) for n in newest
-        )
-        chosen = [n for n, total in zip(newest, totals, strict=True) if total <= limit]
-        if len(chosen) < len(newest) and has_rounds and not waits:
-            # The view would be incomplete anyway, and would only compete with the rounds.
-            return [each for each in chosen if each >= self._first_open_minute()]
-        return chosen
+
+def _newest(minutes: Iterable[int], state: FeedState) -> list[int]:
+    """Return as many of the newest minutes as `_MAX_AWAITED_SPANS` allows."""
+    newest = sorted(minutes, reverse=True)
+    # Choosing a sample costs about as much as counting it.
+    totals = accumulate(min(state.counts[n], 2 * MAX_UNSAMPLED_SPANS) for n in newest)
+    return [
+        minute
+        for minute, total in zip(newest, totals, strict=True)
+        if total <= _MAX_AWAITED_SPANS
+    ]

@@ -42,7 +42,6 @@ def estimate(
     spans: Sequence[OperationMetrics],
     known: RequestCounts,
     rates: InferredRates | None = None,
-    previous: RequestCounts | None = None,
 ) -> RequestCounts:
     """Return the requests among spans. Blocks.
 
@@ -51,21 +50,18 @@ def estimate(
         known: The requests that have been counted in the same steps. A step without counts
             is taken to resemble the latest one that has some.
         rates: The sampling rates that spans do not record.
-        previous: The counts of an earlier minute, for the spans that no step of `known` has.
     """
     requests = known.with_keys(_unless_call)
-    earlier = (previous or RequestCounts()).with_keys(_unless_call)
-    kinds = {*RECEIVERS, *(key.kind for key in (*requests.keys, *earlier.keys))}
+    kinds = {*RECEIVERS, *(key.kind for key in requests.keys)}
     totals = _by_step_and_class(row for row in spans if row.kind in kinds)
     steps_s = {row.minute * 60 for row in spans}
     samples = _samples(requests, steps_s, totals)
-    earlier_samples = _by_class(earlier)
 
     histograms = []
     for (at_s, own), rows in totals.items():
         steps = samples[own]
         counted = steps.get(at_s, [])
-        sample = counted or (steps[max(steps)] if steps else earlier_samples[own])
+        sample = counted or (steps[max(steps)] if steps else [])
         if not sample and own.kind not in RECEIVERS:
             continue
         durations = Durations.union(row.durations for row in rows)
@@ -122,13 +118,6 @@ def _samples(
             own = own._replace(name=OTHER_OPERATIONS)
         samples[own].setdefault(each.at_s, []).append(each)
     return samples
-
-
-def _by_class(requests: RequestCounts) -> defaultdict[_SpanClass, list[Histogram]]:
-    groups = defaultdict(list)
-    for each in requests.histograms():
-        groups[_SpanClass.of(each.key)].append(each)
-    return groups
 
 
 def _literal_key(spans: _SpanClass) -> Key:

@@ -23,10 +23,7 @@ from zerostate.stack.requests.estimates import estimate
 from zerostate.stack.requests.figures import RequestFigures, key_in_view
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.partial_minutes import cut_query
-from zerostate.stack.store.aggregates.span_metrics import (
-    MetricsQuery,
-    OperationMetrics,
-)
+from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, OperationMetrics
 
 _REVISION: Final = 7
 """Raise it if the model of a request or the fields of a key change."""
@@ -63,7 +60,7 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         is_complete = False
         with suppress(ZeroStateError), self.data.reporting_damage():
             recent = await self._recent(minutes, query.starts_ns, waits=waits)
-            runs = await self._inexact_runs(minutes, recent)
+            runs = self._inexact_runs(minutes, recent)
             counts = await self._counts(query, recent, runs, select)
             is_complete = recent.is_complete
         if counts is None:
@@ -73,20 +70,18 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
             )
         return await asyncio.to_thread(RequestFigures, counts, is_complete=is_complete)
 
-    async def _inexact_runs(
+    def _inexact_runs(
         self, minutes: range, recent: Recent[RequestCounts]
     ) -> list[range]:
-        """Return the minutes that have spans which their histograms lack."""
-        samples = self.data.sources.samples
-        counted = self._feed.state.counts
-        inexact = recent.outdated | {
-            n for n, e in recent.counters.items() if not e.is_exact
+        """Return the minutes that may have spans which their histograms lack."""
+        inexact = {
+            *recent.outdated,
+            # The estimate of a minute without histograms needs those of the previous one.
+            *(each - 1 for each in recent.outdated - recent.counters.keys()),
+            *(n for n, each in recent.counters.items() if not each.is_exact),
+            *self._feed.state.expiring,
         }
-        inexact.update(n for n in self._feed.state.expiring if n in minutes)
-        if not recent.is_polled:
-            stored = await samples.minute_counts()
-            inexact |= {n for n, _ in stored.items() ^ counted.items() if n in minutes}
-        return _few_runs(inexact)
+        return _few_runs(each for each in inexact if each in minutes)
 
     async def _counts(
         self,
@@ -105,26 +100,13 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
                 for part in cut_query(query, run)
                 for row in await self._metrics(part)
             ]
-            parts.append(
-                [await asyncio.to_thread(self._estimated, query, recent, run, spans)]
-            )
+            counted = self._counted(query, recent, run)
+            known = await asyncio.to_thread(_added, counted, query)
+            parts.append([await asyncio.to_thread(self._estimate, spans, known)])
             first = run.stop
         parts.append(self._counted(query, recent, range(first, query.last_minute + 1)))
         selected = (each.with_keys(select) for each in chain.from_iterable(parts))
         return await asyncio.to_thread(_added, selected, query)
-
-    def _estimated(
-        self,
-        query: MetricsQuery,
-        recent: Recent[RequestCounts],
-        run: range,
-        spans: Sequence[OperationMetrics],
-    ) -> RequestCounts:
-        """Estimate the requests of a run of minutes from its span metrics. Blocks."""
-        known = _added(self._counted(query, recent, run), query)
-        parts = self._counted(query, recent, range(run.start - 1, run.start))
-        previous_minute = RequestCounts.join(list(parts)).in_steps(0, 60)
-        return self._estimate(spans, known, previous=previous_minute)
 
     def _counted(
         self, query: MetricsQuery, recent: Recent[RequestCounts], minutes: range
@@ -144,15 +126,6 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         ):
             counts = RequestCounts.unpack(digest).during(times_s)
             yield counts.without_minutes(unused) if unused else counts
-
-    @override
-    def _may_lag(self, *, waits: bool) -> bool:
-        # Under heavy traffic, every view would read a new sample, only to refine an estimate.
-        return self.data.is_busy()
-
-    @override
-    def _predictable(self, minutes: range, state: FeedState, /) -> set[int]:
-        return {each + 1 for each in self._offered(minutes, state)}
 
     @override
     def _open_table(self, database: Database) -> DigestTable[Packed]:

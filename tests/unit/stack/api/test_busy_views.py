@@ -28,6 +28,7 @@ def test_busy_stack_estimates_requests_without_reading_spans(
     async def run():
         async with watched(Recording().serve("api GET /", range(9)).batch()) as stack:
             stack.analyses.data.is_scheduled, stack.clock.now_s = True, 110
+            await stack.analyses.data.feed.poll()
             samples, requests = stack.store.reader.samples, stack.analyses.requests
             samples.of_window = AsyncMock(wraps=samples.of_window)
 

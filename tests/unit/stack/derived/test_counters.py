@@ -1,14 +1,12 @@
 """How many of the minutes that have no counters yet are read for a view."""
 
 import asyncio
-from unittest.mock import patch
 
 import pytest
 
 from kit.stack.incidents import watched
 from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
-from zerostate.errors import StoreUnavailableError
 from zerostate.stack.derived import counters
 from zerostate.stack.derived.request_counts import View
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
@@ -22,7 +20,7 @@ def small_limits(monkeypatch):
     monkeypatch.setattr(counters, "_MAX_AWAITED_SPANS", 5)
 
 
-def _counted(minutes, *, waits=False, now_min=600, round_fails=False):
+def _counted(minutes, *, waits=False, is_scheduled=True):
     """Return the minutes that a view need not estimate, with one span per minute."""
     spans = Recording().serve("api GET /", range(0, minutes * 60, 60))
     query = MetricsQuery(
@@ -31,13 +29,11 @@ def _counted(minutes, *, waits=False, now_min=600, round_fails=False):
 
     async def run():
         async with watched(spans.batch()) as stack:
-            stack.clock.now_s += (_MINUTE + now_min) * 60 - stack.clock.wall_ns() / 1e9
-            stack.analyses.data.is_scheduled = True
+            stack.clock.now_s += (_MINUTE + 600) * 60 - stack.clock.wall_ns() / 1e9
+            stack.analyses.data.is_scheduled = is_scheduled
             requests = stack.analyses.requests
-            if round_fails:
-                error = StoreUnavailableError("the disk is full")
-                with patch.object(requests, "_run_round", side_effect=error):
-                    await requests.advance()
+            await stack.analyses.data.feed.poll()
+            await requests.release_memory()
             return await requests.figures(query, View.SERVICE, waits=waits)
 
     figures = asyncio.run(run())
@@ -56,10 +52,6 @@ def test_large_backlog_is_left_to_the_rounds():
     assert _counted(4) == []
 
 
-@pytest.mark.parametrize("options", [{"now_min": 0}, {"round_fails": True}])
-def test_newest_part_of_a_backlog_without_rounds_is_counted(options):
-    assert _counted(8, **options) == [5, 6, 7]
-
-
-def test_view_that_waits_gets_more_of_a_backlog():
-    assert _counted(8, waits=True) == [3, 4, 5, 6, 7]
+@pytest.mark.parametrize("options", [{"waits": True}, {"is_scheduled": False}])
+def test_newest_part_of_a_backlog_is_counted_when_waiting_or_without_rounds(options):
+    assert _counted(8, **options) == [3, 4, 5, 6, 7]

@@ -86,32 +86,6 @@ def test_exact_part_of_a_sample_is_not_scaled(spans, succeeded):
     }
 
 
-@pytest.mark.parametrize(
-    ("known", "outcome"),
-    [([], Outcome.REJECTED), ([_sample(2, outcome=Outcome.FAILED)], Outcome.FAILED)],
-)
-def test_previous_minute_is_the_sample_only_without_known_counts(known, outcome):
-    previous = _sample(10, outcome=Outcome.REJECTED, is_estimate=False)
-
-    [found] = estimate(
-        [_spans(10, minute=5)],
-        RequestCounts.of_histograms(known),
-        previous=RequestCounts.of_histograms([previous]),
-    ).histograms()
-
-    assert (found.at_s, found.key.outcome) == (300, outcome)
-    assert found.key.is_estimate
-
-
-def test_previous_minute_in_the_same_step_gives_only_proportions():
-    exact = _sample(1, outcome=Outcome.FAILED, is_estimate=False)
-    previous = RequestCounts.of_histograms([exact, _sample(4)])
-
-    found = estimate([_spans(10)], RequestCounts(), previous=previous).histograms()
-
-    assert [each.durations.span_count for each in found] == [2, 8]
-
-
 def test_complete_count_stays_exact():
     exact = _sample(10, is_estimate=False)
 

@@ -38,9 +38,9 @@ async def _rows(stack, view=View.ENDPOINT, query=_QUERY, *, waits=True):
     return figures.measure(figures.services).rows
 
 
-async def _totals(stack):
+async def _totals(stack, *, waits=True):
     """Return the numbers of all requests and of the rejected ones."""
-    rows = await _rows(stack)
+    rows = await _rows(stack, waits=waits)
     return round(sum(row.durations.weight for row in rows)), round(
         outcomes_of(rows).rejected
     )
@@ -316,18 +316,18 @@ def test_open_minute_that_was_deleted_is_never_stored():
 
 
 @pytest.mark.parametrize(
-    ("limit", "is_scheduled", "now_s", "rejected"),
+    ("limit", "is_scheduled", "now_s", "waits", "rejected"),
     [
-        (5, True, 35, 1),
-        (5, True, 70, 1),
-        (50, True, 35, 2),
-        (5, False, 35, 2),
-        (5, True, 110, 2),
+        (5, True, 35, False, 1),
+        (5, True, 70, False, 1),
+        (5, True, 35, True, 2),
+        (50, True, 35, False, 2),
+        (5, False, 35, False, 2),
     ],
-    ids=["busy", "busy and just ended", "quiet", "without rounds", "settled"],
+    ids=["busy", "busy and just ended", "waiting", "quiet", "without rounds"],
 )
 def test_view_leaves_a_busy_open_minute_to_the_rounds(
-    monkeypatch, limit, is_scheduled, now_s, rejected
+    monkeypatch, limit, is_scheduled, now_s, waits, rejected
 ):
     monkeypatch.setattr("zerostate.stack.derived.data.MAX_UNSAMPLED_SPANS", limit)
     spans = Recording().serve("api GET /", range(5))
@@ -339,9 +339,9 @@ def test_view_leaves_a_busy_open_minute_to_the_rounds(
             stack.clock.now_s = now_s
             assert await _totals(stack) == (6, 1)
             await stack.store.write(spans.batch(first_s=20))
-            assert await _totals(stack) == (7, rejected)
+            assert await _totals(stack, waits=waits) == (7, rejected)
             await stack.analyses.scheduler.advance()
-            assert await _totals(stack) == (7, 2)
+            assert await _totals(stack, waits=waits) == (7, 2)
 
     asyncio.run(run())
 
@@ -361,6 +361,25 @@ def test_unread_minute_is_estimated_from_the_previous_one(monkeypatch):
             assert outcomes_of(figures.measure(figures.services).rows).rejected == 6
 
     asyncio.run(run())
+
+
+def test_new_minute_of_a_busy_stack_is_estimated_from_the_previous_one(monkeypatch):
+    monkeypatch.setattr("zerostate.stack.derived.data.MAX_UNSAMPLED_SPANS", 1)
+    spans = Recording().serve("api GET /", (0, 1, 120, 121, 122), facts=http(404))
+    spans.serve("api GET /", (60, 61), facts=http(404))
+    query = replace(_QUERY, step_minutes=1)
+
+    async def run():
+        async with watched(spans.batch(end_s=100)) as stack:
+            stack.analyses.data.is_scheduled, stack.clock.now_s = True, 170
+            await stack.analyses.scheduler.advance()
+            await stack.store.write(spans.batch(first_s=100))
+            return await _rows(stack, query=query, waits=False)
+
+    assert sorted(
+        (row.minute - _MINUTE, outcomes_of([row]).rejected, row.durations.is_estimate)
+        for row in asyncio.run(run())
+    ) == [(0, 2, False), (1, 2, False), (2, 3, True)]
 
 
 def test_view_measures_no_charges():
