@@ -34,9 +34,7 @@ class _Stack:
         self.clock, self.version, self.is_busy = Clock(10), 0, True
         self.path, self.cost_s, self.status = path, cost_s, 200
         self.computed = []
-        self.views = SharedViews(
-            self.clock, lambda: self.version, lambda: self.is_busy
-        )
+        self.views = SharedViews(self.clock, lambda: self.version, lambda: self.is_busy)
         routes = self.views.routes([Route(path, self._compute)])
         self.client = _client(PartialResults(Starlette(routes=routes), dict))
 

@@ -327,7 +327,7 @@ def test_open_minute_that_was_deleted_is_never_stored():
     ids=["busy", "busy and just ended", "waiting", "quiet", "without rounds"],
 )
 def test_view_leaves_a_busy_open_minute_to_the_rounds(
-    monkeypatch, limit, is_scheduled, now_s, waits, rejected
+    monkeypatch, *, limit, is_scheduled, now_s, waits, rejected
 ):
     monkeypatch.setattr("zerostate.stack.derived.data.MAX_UNSAMPLED_SPANS", limit)
     spans = Recording().serve("api GET /", range(5))
