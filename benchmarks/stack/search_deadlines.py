@@ -114,7 +114,6 @@ def timed_steps(search: Search, reader: Reader) -> Iterator[list[float]]:
             (SqlAnalysis, "failed_traces"),
             (type(reader), "find_spans"),
             (error_search, "unmarked_failures"),
-            (operation_changes, "unmarked_failures"),
         ):
             step = timed(getattr(owner, name))
             patches.enter_context(patch.object(owner, name, step))

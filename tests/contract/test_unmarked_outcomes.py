@@ -1,6 +1,7 @@
 """Error groups and comparisons use the outcomes of requests, whatever the status of their spans."""
 
 from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 from starlette.applications import Starlette
@@ -12,6 +13,8 @@ from kit.stack.spans import T0_NS
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.comparison import operation_changes
 from zerostate.stack.otlp import SpanKind
+from zerostate.stack.store.context.result_memory import TooManySpansError
+from zerostate.stack.store.queries import planner
 
 pytestmark = pytest.mark.parametrize(
     "with_store", ["durable", "clickhouse"], indirect=True
@@ -35,9 +38,9 @@ def _traffic():
     return spans.batch()
 
 
-def _get(with_store, name, **params):
+def _get(with_store, name, traffic=_traffic, **params):
     async def scenario(store):
-        await store.write(_traffic())
+        await store.write(traffic())
         analyses = analyses_of(store, Clock(600))
         with closing(analyses.data):
             await analyses.scheduler.advance()
@@ -68,6 +71,28 @@ def test_comparison_counts_outcomes(with_store, query):
     [row] = (each["selection"] for each in body["operations"])
     assert (row["calls"], row["errors"], row["rejected"]) == (16, 8, 4)
     assert not body.get("estimated")
+
+
+def test_comparison_counts_callers_who_left_at_once_as_rejected(with_store):
+    def traffic():
+        spans = Recording().serve("api GET /", [-60, 0])
+        for time_s in (0.01, 0.02, 20):
+            spans.add("api GET /", 1, time_s, facts=http(499), error="")
+        spans.add("api GET /", 2, facts=http(404), error="Http404")
+        return spans.batch()
+
+    body = _get(with_store, "compare", traffic, q="{ kind = server }", **_BASELINE)
+
+    [row] = (each["selection"] for each in body["operations"])
+    assert (row["calls"], row["errors"], row["rejected"]) == (5, 1, 3)
+
+
+def test_comparison_is_an_estimate_if_traces_are_too_large_to_classify(with_store):
+    with patch.object(planner, "work_parts", side_effect=TooManySpansError("limit")):
+        body = _get(with_store, "compare", q="{ kind = server }", **_BASELINE)
+
+    assert body["estimated"]
+    assert body["operations"][0]["selection"]["calls"] == 16
 
 
 def test_comparison_of_many_unmarked_failures_is_an_estimate(with_store, monkeypatch):

@@ -7,15 +7,17 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeAlias
 
+from zerostate.errors import QueryDeadlineError
 from zerostate.stack.comparison.schemas import (
     CallMetrics,
     OperationChange,
     OperationChanges,
 )
+from zerostate.stack.selection.request_queries import FAILED_SPAN, REJECTED
 from zerostate.stack.selection.span_set import SpanSet
-from zerostate.stack.selection.unmarked_failures import unmarked_failures
 from zerostate.stack.store import Labels, Reader
 from zerostate.stack.store.capabilities.analysis import SpanRange
+from zerostate.stack.store.context.result_memory import TooManySpansError
 from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.evaluation.span_classes import SpanClasses
 from zerostate.stack.store.model.coverage import Coverage
@@ -34,6 +36,8 @@ from zerostate.stack.traceql.syntax import (
     Scope,
     SpansetExpression,
     SpansetOr,
+    Type,
+    Unary,
 )
 from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.statistics import is_increase
@@ -72,9 +76,6 @@ _MAX_CLASSIFIED_TRACES: Final = 1_000
 """Of more traces that may hide a failure, a sample of this size is read."""
 
 _CLASSIFICATION_TIMEOUT_S: Final = 5
-
-_MAX_IDS: Final = 1_000
-"""The span ids in one query."""
 
 _ENTRY_KINDS: Final = ("server", "consumer")
 
@@ -194,19 +195,27 @@ async def _hidden_outcomes(
     )
     stride = math.ceil(len(listed) / _MAX_CLASSIFIED_TRACES) or 1
     trace_ids = listed["trace_id"][::stride].to_pylist() if len(listed) else []
-    found = await unmarked_failures(reader, trace_ids, _CLASSIFICATION_TIMEOUT_S)
+    if not trace_ids:
+        return [], [], is_cut
+    pattern = "|".join(map(bytes.hex, trace_ids))
+    # Without these ids, the outcome would be inferred in every trace that has an error.
+    in_sample = condition_of(f'trace:id =~ "{pattern}"')
 
-    async def count(ids: Sequence[tuple[bytes, bytes]]) -> _Counts:
-        counts = []
-        for first in range(0, len(ids), _MAX_IDS):
-            columns = zip(*ids[first : first + _MAX_IDS], strict=True)
-            traces, own = ("|".join(sorted(set(map(bytes.hex, e)))) for e in columns)
-            text = f'trace:id =~ "{traces}" && span:id =~ "{own}"'
-            counts += await _counts_where(reader, spans, condition_of(text))
+    async def count(outcome: Expression | None) -> _Counts:
+        counts = await _counts_where(reader, spans, all_of(in_sample, outcome))
         return [(key, status, number * stride) for key, status, number in counts]
 
-    is_estimate = is_cut or found.is_truncated or stride > 1
-    return await count(found.ids), await count(found.withdrawn_ids), is_estimate
+    # A request whose own span shows the rejection has been counted already.
+    declined = classes.condition(Sign.REJECTION)
+    undeclined = declined and Unary("!", declined, Type.BOOLEAN)
+    withdrawn: _Counts = []
+    try:
+        failed = await count(condition_of(f"{FAILED_SPAN} && status != error"))
+        if classes.condition(Sign.DEPARTURE) is not None:
+            withdrawn = await count(all_of(condition_of(REJECTED), undeclined))
+    except (TooManySpansError, QueryDeadlineError):
+        return [], [], True
+    return failed, withdrawn, is_cut or stride > 1
 
 
 def _split(labels: Labels) -> tuple[Operation, str]:
