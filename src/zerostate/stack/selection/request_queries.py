@@ -19,6 +19,10 @@ FAILED: Final = f"work:outcome = {WorkOutcome.FAILED}"
 REJECTED: Final = f"work:outcome = {WorkOutcome.REJECTED}"
 FAILED_SPAN: Final = f"span:outcome = {WorkOutcome.FAILED}"
 REJECTED_SPAN: Final = f"span:outcome = {WorkOutcome.REJECTED}"
+INNER_FAILURES: Final = (
+    f"({{ {FAILED} }} >> {{ {FAILED_SPAN} && kind != client && work:kind = nil }})"
+)
+"""The failed spans inside failed work, such as GraphQL operations, but not its calls."""
 
 _TOO_MANY_NAMES: Final = "The query cannot list all operations, so it may find others."
 

@@ -39,21 +39,22 @@ from zerostate.stack.requests.figures import (
     outcomes_of,
 )
 from zerostate.stack.requests.stored import StoredRequests
-from zerostate.stack.selection.inner_failures import inner_failures
 from zerostate.stack.selection.request_queries import (
     FAILED_SPAN,
+    INNER_FAILURES,
     MARKED,
     REJECTED_SPAN,
     Scope,
     is_work_of,
     request_queries,
 )
-from zerostate.stack.selection.stored_spans import spans_of_endpoint, spans_of_service
 from zerostate.stack.store import Durations, MetricsQuery, OperationMetrics, Reader
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, OTHER_OPERATIONS
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.service_identity import Service, display_names
+from zerostate.trace_analysis.reading.named_spans import recorded_as, renamed_to
+from zerostate.trace_analysis.reading.query_text import any_of
 from zerostate.trace_analysis.reading.requests import Outcome, Work
 from zerostate.trace_analysis.reading.roles import (
     ID_IN_NAME,
@@ -72,6 +73,9 @@ _SERVED: Final = (WorkKind.REQUEST, WorkKind.HEALTH_CHECK)
 _SHARED_NAME: Final = (
     "The query also finds the requests of this name whose spans have another kind."
 )
+
+_MAX_CONDITION_CHARS: Final = 1_500
+"""Keeps a condition within the length limit of a URL."""
 
 _Row = TypeVar("_Row", bound=OperationMetrics)
 
@@ -154,7 +158,7 @@ def _request_conditions() -> RequestConditions:
         "served": is_work_of(*_SERVED),
         "marked": MARKED,
         "rejected": REJECTED_SPAN,
-        "innerFailures": inner_failures(),
+        "innerFailures": INNER_FAILURES,
         "idInName": ID_IN_NAME,
         "maxNameChars": MAX_NAME_CHARS,
     }
@@ -282,7 +286,8 @@ class Selection(NamedTuple):
     """Requests or spans, and the conditions that find them.
 
     Attributes:
-        stored: A faster condition than that of `scope` for nearly the same spans, if there is one.
+        stored: A condition on stored names and kinds for nearly the same spans, if there is
+            one. A comparison takes four to ten times as long with that of `scope`.
     """
 
     rows: Sequence[OperationMetrics]
@@ -325,15 +330,14 @@ def select_work(
         return Selection(rows, service), None
     kinds = _kinds_of(rows)
     if WorkKind.HEALTH_CHECK not in kinds or not query.separates_health_checks:
-        return Selection(
-            rows, service.of_work(*kinds), spans_of_service(rows, [])
-        ), None
+        stored = _by_name(rows) if measured.work is Work.JOB else _by_kind(rows)
+        return Selection(rows, service.of_work(*kinds), stored), None
     checks = [row for row in rows if is_health_check(row.operation)]
     others = [row for row in rows if not is_health_check(row.operation)]
+    of_others, of_checks = _by_kind(others), _by_name(checks)
+    stored = f"{of_others} && !({of_checks})" if of_others and of_checks else ""
     return (
-        Selection(
-            others, service.of_work(WorkKind.REQUEST), spans_of_service(others, checks)
-        ),
+        Selection(others, service.of_work(WorkKind.REQUEST), stored),
         Selection(checks, service.of_work(WorkKind.HEALTH_CHECK)),
     )
 
@@ -354,9 +358,32 @@ def select_endpoint(
             if may_be_carried
             else scope.of_kind(rows[0].kind)
         )
-    if may_be_carried and any(row.is_hidden_failure for row in rows):
+    hides_failures = may_be_carried and any(row.is_hidden_failure for row in rows)
+    if hides_failures or any(row.recorded_name == name for row in related):
         return Selection(rows, scope)
-    return Selection(rows, scope, spans_of_endpoint(rows, related))
+    return Selection(rows, scope, _by_name(rows))
+
+
+def _by_kind(rows: Sequence[RequestMetrics]) -> str:
+    """Return the condition for the kinds of some requests, or "" if other spans have them too."""
+    return _of_kinds(rows) if all(row.kind in RECEIVERS for row in rows) else ""
+
+
+def _by_name(rows: Sequence[RequestMetrics]) -> str:
+    """Return the condition for the names and kinds of some requests, or "" if none is short."""
+    if any(row.operation == OTHER_OPERATIONS or row.has_borrowed_name for row in rows):
+        return ""
+    names = {(row.operation, bool(row.recorded_name)) for row in rows}
+    named = any_of(
+        (is_renamed and renamed_to(name)) or recorded_as(name)
+        for name, is_renamed in sorted(names)
+    )
+    return f"{named} && {_of_kinds(rows)}" if len(named) <= _MAX_CONDITION_CHARS else ""
+
+
+def _of_kinds(rows: Sequence[RequestMetrics]) -> str:
+    names = {kind_name(row.kind) or "unspecified" for row in rows}
+    return any_of(f"kind = {each}" for each in sorted(names))
 
 
 def _kinds_of(rows: Sequence[RequestMetrics]) -> list[WorkKind]:
