@@ -1,6 +1,6 @@
 """The traces of a minute that are analysed for findings, chosen from its requests.
 
-The sample has one trace per 400 spans and at most 40, and the slowest requests.
+The sample has one trace per 400 spans and at most 16, and the slowest requests.
 """
 
 import math
@@ -18,7 +18,9 @@ from zerostate.units import NS_PER_S
 SPANS_PER_TRACE: Final = 400
 """One trace is chosen for this many spans, so the smallest store with tallies has about 250."""
 
-_MAX_TRACES: Final = 40
+_MAX_TRACES: Final = 16
+"""A span takes several times as long to analyse as to ingest. An hour still has about 1,000."""
+
 _SLOWEST_RATIO: Final = 0.25
 
 CHOICE: Final = np.dtype([("trace_id", "V16"), ("weight", "f4")])
