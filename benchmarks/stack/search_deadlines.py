@@ -27,16 +27,14 @@ from unittest.mock import patch
 from benchmarks.stack.failure_search import HOUR_NS, exports
 from benchmarks.support.metered_clickhouse import running_engine
 from benchmarks.support.workloads import Recording
-from zerostate.stack.comparison import operation_changes
-from zerostate.stack.comparison.compare import ALL_SPANS
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.error_groups import search as error_search
 from zerostate.stack.gaps import search as gap_search
-from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import DurableStore, Reader
 from zerostate.stack.store.clickhouse.store import ClickHouseStore
 from zerostate.stack.store.queries.analysis import SqlAnalysis
+from zerostate.stack.store.queries.span_samples import SqlSamples
 from zerostate.trace_analysis.gaps.kinds import GapKind
 
 LIFTED_S = 300
@@ -73,19 +71,9 @@ async def search_gaps(reader: Reader, window: Window) -> None:
         raise SystemExit("The gaps are incomplete.")
 
 
-async def compare_halves(reader: Reader, window: Window) -> None:
-    middle_ns = (window.start_ns + window.end_ns) // 2
-    later = SpanSet(ALL_SPANS, (middle_ns, window.end_ns))
-    earlier = SpanSet(ALL_SPANS, (window.start_ns, middle_ns))
-    await operation_changes.compare_operations(reader, later, earlier, window.end_ns)
-
-
 SEARCHES = (
     Search("error groups", search_errors, error_search, "SEARCH_TIMEOUT_S"),
     Search("gaps", search_gaps, gap_search, "_QUERY_TIMEOUT_S", "_SEARCH_TIMEOUT_S"),
-    Search(
-        "comparison", compare_halves, operation_changes, "_CLASSIFICATION_TIMEOUT_S"
-    ),
 )
 
 
@@ -111,9 +99,8 @@ def timed_steps(search: Search, reader: Reader) -> Iterator[list[float]]:
             patches.enter_context(patch.object(search.module, name, LIFTED_S))
         for owner, name in (
             (SqlAnalysis, "classes"),
-            (SqlAnalysis, "failed_traces"),
+            (SqlSamples, "failed_traces"),
             (type(reader), "find_spans"),
-            (error_search, "unmarked_failures"),
         ):
             step = timed(getattr(owner, name))
             patches.enter_context(patch.object(owner, name, step))

@@ -158,7 +158,7 @@ def _long_deadlines(monkeypatch):
     `benchmarks.stack.search_deadlines` measures how much of these deadlines the searches need.
     """
     for name in (
-        "comparison.operation_changes._CLASSIFICATION_TIMEOUT_S",
+        "store.queries.analysis._SAMPLE_TIMEOUT_S",
         "error_groups.search.SEARCH_TIMEOUT_S",
         "gaps.search._QUERY_TIMEOUT_S",
         "gaps.search._SEARCH_TIMEOUT_S",

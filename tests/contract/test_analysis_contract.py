@@ -6,11 +6,13 @@ from dataclasses import replace
 import pytest
 
 from kit.stack import request_outcomes
+from kit.stack.plain_analysis import sample_rank
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.otlp import Event, SpanKind
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS
-from zerostate.stack.store.capabilities.analysis import SpanRange, sample_rank
+from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.traceql.parser import condition_of
+from zerostate.trace_analysis.reading.signs import Sign
 
 _END_NS = T0_NS + 3600 * 10**9
 _STACKS = (
@@ -44,6 +46,11 @@ def _call(number, url, status):
     )
 
 
+def _marked(reader, limit=100):
+    starts_ns = range(T0_NS, _END_NS)
+    return reader.samples.failed_traces(Sign.ERROR_STATUS, starts_ns, limit, 30)
+
+
 def _partition(table, level):
     groups = defaultdict(list)
     for row in table.to_pylist():
@@ -57,11 +64,10 @@ def test_shapes_distinguish_the_error_classes_of_programs(query_store):
         span(number, 1, error=True, attributes=(("wasm.stderr", text),))
         for number, text in enumerate(texts, 1)
     ]
-    failed = SpanRange(condition_of("status = error"), T0_NS, _END_NS)
 
     table, _ = query_store(
         [batch(of_service("alice", *spans))],
-        lambda reader: reader.analysis.failed_traces(failed, 100, 30),
+        _marked,
     )
 
     assert _partition(table, "by_frames") == [[1, 2], [3]]
@@ -76,11 +82,10 @@ def test_failed_traces_have_users_and_distinguish_constraints(query_store):
         span(4, 1, error=True, attributes=(("user.id", 7),)),
         span(5, 1, error=True, attributes=(("enduser.id", "zoë"),)),
     ]
-    failed = SpanRange(condition_of("status = error"), T0_NS, _END_NS)
 
     table, _ = query_store(
         [batch(of_service("shop", *spans))],
-        lambda reader: reader.analysis.failed_traces(failed, 100, 30),
+        _marked,
     )
 
     assert _partition(table, "by_message") == [[1, 2], [3], [4, 5]]
@@ -90,11 +95,10 @@ def test_failed_traces_have_users_and_distinguish_constraints(query_store):
 def test_shapes_skip_leading_blank_lines(query_store):
     texts = ("\nno user 1\na", " \n\nno user 2\nb", "\nno stock")
     spans = [_failed(number, text) for number, text in enumerate(texts, 1)]
-    failed = SpanRange(condition_of("status = error"), T0_NS, _END_NS)
 
     table, _ = query_store(
         [batch(of_service("shop", *spans))],
-        lambda reader: reader.analysis.failed_traces(failed, 100, 30),
+        _marked,
     )
 
     assert _partition(table, "by_message") == [[1, 2], [3]]
@@ -117,11 +121,9 @@ def test_shapes_ignore_only_the_variable_parts_of_failures(query_store):
             _failed(at + n, "late", stack.format(function, n))
             for n, function in enumerate(("pay", "pay", "ship"))
         )
-    failed = SpanRange(condition_of("status = error"), T0_NS, _END_NS)
 
     async def query(reader):
-        analysis = reader.analysis
-        return [await analysis.failed_traces(failed, n, 30) for n in (100, 2)]
+        return [await _marked(reader, limit) for limit in (100, 2)]
 
     (table, is_truncated), newest = query_store(
         [batch(of_service("shop", *spans))], query
@@ -148,7 +150,7 @@ def test_only_a_range_with_many_spans_is_read_in_windows(
 
     minutes = 1, 100, 120
     spans = [span(n, 1, start_ms=n * 60_000, error=True) for n in minutes]
-    failed = SpanRange(condition_of("status = error"), T0_NS, T0_NS + 86_400 * 10**9)
+    day_ns = range(T0_NS, T0_NS + 86_400 * 10**9)
     queries, run = [], Client.table
 
     def record(client, query, deadline_s):
@@ -160,7 +162,7 @@ def test_only_a_range_with_many_spans_is_read_in_windows(
 
     found, is_truncated = query_store(
         [batch(of_service("shop", *spans))],
-        lambda reader: reader.analysis.failed_traces(failed, 100, 30),
+        lambda reader: reader.samples.failed_traces(Sign.ERROR_STATUS, day_ns, 100, 30),
     )
 
     assert found["trace_id"].to_pylist() == [trace_id(n) for n in reversed(minutes)]
@@ -212,7 +214,7 @@ def test_sample_has_the_traces_of_lowest_rank_in_the_range(query_store):
     assert found == [
         (
             sorted(map(trace_id, range(first, last + 1)), key=sample_rank)[:limit],
-            last - first < limit,
+            (last + 1 - first) / limit,
         )
         for first, last, limit in cases
     ]

@@ -276,6 +276,7 @@ def test_of_window_decodes_a_file_with_long_spans_once(tmp_path, monkeypatch):
         try:
             await store.write(batch(of_service("api", *spans)))
             await store._spans.flush()
+            store._recent.shrink(0)
             monkeypatch.setattr(SegmentFiles, "read", recorded)
             found = [
                 await _window(at, at + 10)(store.reader) for at in (20, 30, 50, 10)

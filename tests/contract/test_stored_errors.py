@@ -8,7 +8,7 @@ import pytest
 
 from kit.stack.incidents import Clock, erase, expire, stored
 from kit.stack.logs import exception_record, log_request
-from kit.stack.recording import Recording, http
+from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS, batch, of_service, span
 from zerostate.stack.app.stored_analyses import _sources
 from zerostate.stack.derived.data import DerivedData
@@ -22,7 +22,6 @@ from zerostate.stack.error_groups.signature import Failure
 from zerostate.stack.incidents.evaluator import Evaluator
 from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
-from zerostate.stack.store.queries import analysis
 from zerostate.stack.triage.store import TriageStore
 
 _DAY_S = 86_400
@@ -305,34 +304,5 @@ def test_groups_survive_damaged_digests_and_a_closed_database(with_stack):
         assert await stack.count() == 1
         stack.close()
         assert await stack.groups() == expected
-
-    with_stack(scenario)
-
-
-def test_only_changed_minutes_are_searched_for_unmarked_failures(
-    with_stack, monkeypatch
-):
-    searched_from_s, classes_of = [], analysis.classes_of
-
-    def spy(spans, snapshot):
-        searched_from_s.append((spans.first_ns - T0_NS) // 10**9)
-        return classes_of(spans, snapshot)
-
-    monkeypatch.setattr(analysis, "classes_of", spy)
-    first_s = 600 - T0_NS // 10**9 % 600
-
-    async def add(stack, trace, minute, status):
-        spans = Recording()
-        spans.add("web GET /", first_s + 60 * minute, facts=http(status), trace=trace)
-        await stack.store.write(spans.batch())
-        searched_from_s.clear()
-        return await stack.count(), (searched_from_s[0] - first_s) // 60
-
-    async def scenario(stack):
-        assert await add(stack, 1, 1, 200) == (0, 1)
-        assert await add(stack, 2, 4, 200) == (0, 4)
-        # A late failure, which every later search must list again.
-        assert await add(stack, 3, 1, 500) == (1, 1)
-        assert await add(stack, 4, 6, 500) == (2, 1)
 
     with_stack(scenario)

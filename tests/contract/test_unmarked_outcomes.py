@@ -14,7 +14,7 @@ from zerostate.stack.api.routes import query_routes
 from zerostate.stack.comparison import operation_changes
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.context.result_memory import TooManySpansError
-from zerostate.stack.store.queries import planner
+from zerostate.stack.store.queries.span_samples import SqlSamples
 
 pytestmark = pytest.mark.parametrize(
     "with_store", ["durable", "clickhouse"], indirect=True
@@ -73,6 +73,26 @@ def test_comparison_counts_outcomes(with_store, query):
     assert not body.get("estimated")
 
 
+def test_comparison_counts_the_failure_of_a_request_for_its_operation(with_store):
+    def traffic():
+        spans = Recording()
+        for at_s, error in ((-60, None), (0, None), (1, "no such column")):
+            server = spans.add("api POST /graphql", at_s, facts=http(200))
+            fields = {"kind": SpanKind.INTERNAL, "parent": server}
+            facts = {"graphql.operation.type": "query"}
+            fields["parent"] = spans.add("api query Cart", at_s, facts=facts, **fields)
+            facts = {"graphql.field.path": "cart"}
+            spans.add("api resolve", at_s, facts=facts, error=error, **fields)
+        return spans.batch()
+
+    body = _get(
+        with_store, "compare", traffic, q='{ name = "query Cart" }', **_BASELINE
+    )
+
+    [row] = (each["selection"] for each in body["operations"])
+    assert (row["calls"], row["errors"]) == (2, 1)
+
+
 def test_comparison_counts_callers_who_left_at_once_as_rejected(with_store):
     def traffic():
         spans = Recording().serve("api GET /", [-60, 0])
@@ -88,7 +108,7 @@ def test_comparison_counts_callers_who_left_at_once_as_rejected(with_store):
 
 
 def test_comparison_is_an_estimate_if_traces_are_too_large_to_classify(with_store):
-    with patch.object(planner, "work_parts", side_effect=TooManySpansError("limit")):
+    with patch.object(SqlSamples, "of_traces", side_effect=TooManySpansError("limit")):
         body = _get(with_store, "compare", q="{ kind = server }", **_BASELINE)
 
     assert body["estimated"]

@@ -28,7 +28,7 @@ class Analyses:
         )
         self.errors: Final = ErrorTriage(reader, self.evaluator)
         readings = Readings(data)
-        self.evaluator.offers.extend([readings.share, self.errors.history.marked.offer])
+        self.evaluator.offers.extend([readings.share, self.errors.search.listing.offer])
         self.statements: Final = StoredStatements(self.evaluator, readings)
         self.findings: Final = StoredFindings(self.evaluator, readings)
         self.requests: Final = StoredRequests(reader, self.evaluator, readings)

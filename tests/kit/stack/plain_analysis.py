@@ -1,25 +1,23 @@
 """The reference implementation of `Analysis`, in terms of the searches of a reader."""
 
 import asyncio
+import hashlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final, final
 
 import pyarrow as pa
 
-from kit.stack.plain_shapes import failed_traces_of
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.findings.population import population_of
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.capabilities.analysis import (
-    FailedTraces,
     Fields,
     Population,
     Sample,
     SpanRange,
     TraceSize,
     distinct_schema,
-    sample_rank,
 )
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.context.result_memory import TooManySpansError
@@ -45,8 +43,13 @@ from zerostate.stack.traceql.syntax import (
 )
 from zerostate.trace_analysis.labels.trace_title import Title
 
-_MAX_FAILED_SPANS: Final = 10_000
 _MAX_SAMPLED_SPANS: Final = 100_000
+
+
+def sample_rank(trace_id: bytes) -> str:
+    return hashlib.md5(
+        trace_id.hex().upper().encode(), usedforsecurity=False
+    ).hexdigest()
 
 
 def class_of(row: StoredSpan) -> SpanClass:
@@ -75,7 +78,7 @@ class PlainAnalysis:
             report_omission("sample", "only the newest spans were analysed")
             limit = min(limit, len({row.span.trace_id for row in page.spans}) - 1)
         ids = sorted({row.span.trace_id for row in page.spans}, key=sample_rank)
-        return Sample(ids[:limit], len(ids) <= limit)
+        return Sample(ids[:limit], max(1, len(ids) / limit))
 
     async def sizes(self, trace_ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
         return {
@@ -93,15 +96,6 @@ class PlainAnalysis:
         return {
             key: trace for key in trace_ids if (trace := await self._reader.trace(key))
         }
-
-    async def failed_traces(
-        self, spans: SpanRange, limit: int, timeout_s: float
-    ) -> FailedTraces:
-        query = replace(spans.query(_MAX_FAILED_SPANS), timeout_s=timeout_s)
-        page = await self._reader.find_spans(query)
-        table = await asyncio.to_thread(failed_traces_of, page.spans)
-        is_full = len(page.spans) == query.limit or len(table) > limit
-        return table[:limit], is_full or page.is_partial
 
     async def classes(self, spans: SpanRange, timeout_s: float) -> SpanClasses:
         spans = spans._replace(condition=all_of(spans.condition, notable()))

@@ -8,6 +8,8 @@ from typing import Final, final
 
 import pyarrow as pa
 
+from zerostate.stack.otlp import StatusCode
+from zerostate.stack.store.aggregates.failure_shapes import FailedTraces, shapes_of
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.window_sample import (
@@ -23,6 +25,8 @@ from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.model.records import END_OF_TIME_NS, StoredSpan
 from zerostate.stack.store.model.span_records import columns_of, records_of
 from zerostate.trace_analysis.reading.columns.spans import Spans
+from zerostate.trace_analysis.reading.requests import MIN_ABANDONED_NS
+from zerostate.trace_analysis.reading.signs import Sign
 
 _MAX_SPANS: Final = 200_000
 
@@ -51,7 +55,21 @@ def _window(rows: Sequence[StoredSpan], first_ns: int, last_ns: int) -> Spans:
         record._replace(weight=record.weight * factor)
         for record, factor in zip(kept, factors[factors > 0].tolist(), strict=True)
     )
-    return sample._replace(cut_steps_s=cut_steps_s(keys, steps, first_ns))
+    return sample._replace(
+        cut_steps_s=cut_steps_s(keys, steps, first_ns),
+        is_sample=bool((factors != 1).any()),
+    )
+
+
+def _sign(row: StoredSpan) -> Sign:
+    [record] = records_of([row])
+    if row.span.status.code == StatusCode.ERROR:
+        return Sign.ERROR_STATUS
+    if record.shape.is_implied_failure:
+        return Sign.IMPLIED_FAILURE
+    if record.shape.may_be_awaited and row.span.duration_ns >= MIN_ABANDONED_NS:
+        return Sign.LONG_OPERATION
+    return Sign.NONE
 
 
 @final
@@ -85,6 +103,14 @@ class PlainSamples:
         traces = [await self._reader.trace(key) for key in trace_ids]
         rows = (row for trace in traces if trace for row in trace.spans)
         return await asyncio.to_thread(columns_of, rows)
+
+    async def failed_traces(
+        self, sign: Sign, starts_ns: range, limit: int, timeout_s: float
+    ) -> FailedTraces:
+        last_ns = min(starts_ns.stop - 1, END_OF_TIME_NS)
+        rows = await self._find(SpanRange(None, starts_ns.start, last_ns))
+        table = shapes_of(row for row in rows if _sign(row) is sign)
+        return table[:limit], len(table) > limit
 
     async def _find(
         self, spans: SpanRange, end_min_ns: int = 0

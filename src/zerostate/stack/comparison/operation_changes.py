@@ -1,5 +1,6 @@
 """Per-operation changes in latency, error ratio and call rate against a baseline."""
 
+import asyncio
 import math
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
@@ -7,13 +8,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeAlias
 
-from zerostate.errors import QueryDeadlineError
+import numpy as np
+
 from zerostate.stack.comparison.schemas import (
     CallMetrics,
     OperationChange,
     OperationChanges,
 )
-from zerostate.stack.selection.request_queries import FAILED_SPAN, REJECTED
 from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.store import Labels, Reader
 from zerostate.stack.store.capabilities.analysis import SpanRange
@@ -23,7 +24,6 @@ from zerostate.stack.store.evaluation.span_classes import SpanClasses
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -36,11 +36,12 @@ from zerostate.stack.traceql.syntax import (
     Scope,
     SpansetExpression,
     SpansetOr,
-    Type,
-    Unary,
 )
 from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.statistics import is_increase
+from zerostate.trace_analysis.reading.columns.requests import RequestColumns
+from zerostate.trace_analysis.reading.columns.spans import Array, Spans
+from zerostate.trace_analysis.reading.requests import Outcome
 from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
 from zerostate.trace_analysis.reading.signs import Sign
 from zerostate.units import NS_PER_S
@@ -75,7 +76,8 @@ _HIDDEN: Final = (
 _MAX_CLASSIFIED_TRACES: Final = 1_000
 """Of more traces that may hide a failure, a sample of this size is read."""
 
-_CLASSIFICATION_TIMEOUT_S: Final = 5
+_MAX_IDS: Final = 1_000
+"""The span ids in one query."""
 
 _ENTRY_KINDS: Final = ("server", "consumer")
 
@@ -190,32 +192,37 @@ async def _hidden_outcomes(
     if (condition := classes.condition(_HIDDEN)) is None:
         return [], [], False
     deciding = SpanRange(condition, spans.times[0], spans.times[1] - 1)
-    listed, is_cut = await reader.analysis.failed_traces(
-        deciding, MAX_FAILED_TRACES, _CLASSIFICATION_TIMEOUT_S
-    )
-    stride = math.ceil(len(listed) / _MAX_CLASSIFIED_TRACES) or 1
-    trace_ids = listed["trace_id"][::stride].to_pylist() if len(listed) else []
-    if not trace_ids:
-        return [], [], is_cut
-    pattern = "|".join(map(bytes.hex, trace_ids))
-    # Without these ids, the outcome would be inferred in every trace that has an error.
-    in_sample = condition_of(f'trace:id =~ "{pattern}"')
-
-    async def count(outcome: Expression | None) -> _Counts:
-        counts = await _counts_where(reader, spans, all_of(in_sample, outcome))
-        return [(key, status, number * stride) for key, status, number in counts]
-
-    # A request whose own span shows the rejection has been counted already.
-    declined = classes.condition(Sign.REJECTION)
-    undeclined = declined and Unary("!", declined, Type.BOOLEAN)
-    withdrawn: _Counts = []
+    sample = await reader.analysis.sampled_traces(deciding, _MAX_CLASSIFIED_TRACES)
     try:
-        failed = await count(condition_of(f"{FAILED_SPAN} && status != error"))
-        if classes.condition(Sign.DEPARTURE) is not None:
-            withdrawn = await count(all_of(condition_of(REJECTED), undeclined))
-    except (TooManySpansError, QueryDeadlineError):
+        traces = await reader.samples.of_traces(sample.trace_ids)
+    except TooManySpansError:
         return [], [], True
-    return failed, withdrawn, is_cut or stride > 1
+    failed, withdrawn = await asyncio.to_thread(_hidden_spans, traces)
+
+    async def count(at: Array) -> _Counts:
+        counts = []
+        for first in range(0, len(at), _MAX_IDS):
+            condition = _ids_condition(traces, at[first : first + _MAX_IDS])
+            counts += await _counts_where(reader, spans, condition)
+        return [(key, status, round(n * sample.weight)) for key, status, n in counts]
+
+    return await count(failed), await count(withdrawn), not sample.is_complete
+
+
+def _hidden_spans(spans: Spans) -> tuple[Array, Array]:
+    """Return the rows that stand for failed requests without an error status, and for withdrawn ones."""
+    requests = RequestColumns(spans)
+    entries = np.flatnonzero(requests.is_entry & (requests.outcome == Outcome.FAILED))
+    failed = np.union1d(entries, requests.naming[entries])
+    withdrawn = np.flatnonzero(requests.is_entry & requests.is_withdrawn)
+    return failed[~spans.rows["has_error_status"][failed]], withdrawn
+
+
+def _ids_condition(spans: Spans, at: Array) -> Expression | None:
+    halves = spans.rows[["trace_high", "trace_low"]][at].tolist()
+    traces = "|".join(sorted({f"{high:016x}{low:016x}" for high, low in halves}))
+    own = "|".join(f"{each:016x}" for each in np.unique(spans.span_ids(at)).tolist())
+    return condition_of(f'trace:id =~ "{traces}" && span:id =~ "{own}"')
 
 
 def _split(labels: Labels) -> tuple[Operation, str]:

@@ -1,8 +1,9 @@
-"""The statements and requests of a window's sample, with those of the huge traces that it has cut."""
+"""The statements, requests and failures of a window's sample, and of the huge traces that it has cut."""
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import product
 from typing import Final, NamedTuple, Self
 
 import numpy as np
@@ -15,7 +16,9 @@ from zerostate.stack.store.capabilities.window_sample import STEP_NS, STEP_S
 from zerostate.stack.store.queries.backend import TooManySpansError
 from zerostate.stack.store.queries.span_samples import Converted, joined
 from zerostate.trace_analysis.incidents.measure.statement_counts import StatementCounts
+from zerostate.trace_analysis.reading.columns.requests import RequestColumns
 from zerostate.trace_analysis.reading.columns.spans import Spans
+from zerostate.trace_analysis.reading.signs import Sign
 from zerostate.units import NS_PER_S
 
 _MAX_PENDING_SPANS: Final = 200_000
@@ -23,14 +26,22 @@ _MAX_PENDING_SPANS: Final = 200_000
 
 
 class Counts(NamedTuple):
+    """The counters of a window.
+
+    Attributes:
+        failing_s: Each of `Sign.OF_FAILED`, paired with the steps in which a span may have it.
+    """
+
     statements: StatementCounts
     requests: RequestCounts
+    failing_s: frozenset[tuple[Sign, int]]
 
     @classmethod
     def join(cls, parts: Sequence[Self]) -> Self:
         return cls(
             StatementCounts.join([each.statements for each in parts]),
             RequestCounts.join([each.requests for each in parts]),
+            frozenset().union(*(each.failing_s for each in parts)),
         )
 
     @classmethod
@@ -40,10 +51,15 @@ class Counts(NamedTuple):
         return cls(
             StatementCounts(inexact_s=frozenset(steps_s)),
             RequestCounts(missing_s=frozenset(steps_s)),
+            _all_signs(times_s),
         )
 
     def during(self, times_s: range) -> "Counts":
-        return Counts(self.statements.during(times_s), self.requests.during(times_s))
+        return Counts(
+            self.statements.during(times_s),
+            self.requests.during(times_s),
+            frozenset(each for each in self.failing_s if each[1] in times_s),
+        )
 
 
 async def count_window(
@@ -76,7 +92,10 @@ async def count_window(
         rest = _count(sample, pending, starts_ns, rates).during(
             range(first_s, times_s.stop)
         )
-        return Counts.join([*parts, rest]) if parts else rest
+        whole = Counts.join([*parts, rest]) if parts else rest
+        if sample.is_sample:
+            return whole._replace(failing_s=_all_signs(times_s))
+        return whole
 
     return await asyncio.to_thread(total)
 
@@ -95,10 +114,29 @@ def _count(
         is_counted = np.ones(len(spans.rows), bool)
         if starts_ns is not None:
             is_counted = spans.start_in(starts_ns)
+        requests = RequestColumns(spans)
         return Counts(
             StatementCounts.of(rates.weighted(spans), STEP_S, is_counted),
-            RequestCounts.of(spans, STEP_S, is_counted, rates.span_weights(spans)),
+            RequestCounts.of(requests, STEP_S, is_counted, rates.span_weights(spans)),
+            frozenset(_failing_steps_s(spans, requests)),
         )
+
+
+def _failing_steps_s(
+    spans: Spans, requests: RequestColumns
+) -> Iterator[tuple[Sign, int]]:
+    rows = spans.rows
+    for sign, has_sign in (
+        (Sign.ERROR_STATUS, rows["has_error_status"]),
+        (Sign.IMPLIED_FAILURE, rows["failed"] & ~rows["has_error_status"]),
+        (Sign.LONG_OPERATION, requests.is_abandoned),
+    ):
+        for step in np.unique(rows["start_s"][has_sign] // STEP_S).tolist():
+            yield sign, int(step) * STEP_S
+
+
+def _all_signs(times_s: range) -> frozenset[tuple[Sign, int]]:
+    return frozenset(product(Sign.OF_FAILED, times_s[::STEP_S]))
 
 
 def _copy(spans: Spans, omitted_s: Collection[int] = ()) -> Converted:

@@ -146,13 +146,12 @@ class RequestCounts:
     @classmethod
     def of(
         cls,
-        spans: Spans,
+        requests: RequestColumns,
         step_s: int,
         is_counted: Array,
         inferred_weights: Array | None = None,
     ) -> Self:
         """Count the spans of a mask. The others only complete their traces."""
-        requests = RequestColumns(spans)
         spans = requests.named
         names: dict[str, int] = {}
         sources = _of_requests, _of_calls, _of_unserved_calls
@@ -445,8 +444,6 @@ def _of_requests(
     recorded = encode((each.recorded_name or each.name for each in spans.shapes), {})
     _, classes = combine(recorded[spans.rows["shape"]], kind)
     is_alike = np.bincount(classes, views)[classes] > 0
-    # Error groups learn from the histograms whether a minute has such failures.
-    is_alike |= spans.rows["failed"] & ~spans.rows["has_error_status"]
     at = np.flatnonzero(is_alike | (kind == Kind.SERVER) | (kind == Kind.CONSUMER))
     columns = name, kind, spans.rows["has_error_status"], views, work, outcome
     return np.array([at, *(each[at] for each in columns)], int)

@@ -95,7 +95,7 @@ class Reading(NamedTuple):
 
     @property
     def size_bytes(self) -> int:
-        statements, requests = self.counts
+        statements, requests, _ = self.counts
         names = sum(map(len, statements.names)) + _NAME_BYTES * len(requests.keys)
         rows = statements.rows.nbytes + requests.size_bytes
         return _size_bytes(self.charges) + rows + names

@@ -20,7 +20,6 @@ from zerostate.stack.derived.digest_table import SLOT_MINUTES, DigestTable
 from zerostate.stack.derived.feed import RECENT_S, FeedEntry, FeedState
 from zerostate.stack.derived.limits import LIVE_S, SLICE_S
 from zerostate.stack.error_groups.failures import Failures, Mark, has_mark
-from zerostate.stack.error_groups.marked_minutes import MarkedMinutes
 from zerostate.stack.error_groups.migration import successors
 from zerostate.stack.error_groups.search import MAX_CUT_NS, FailureSearch, Part
 from zerostate.stack.error_groups.table import (
@@ -82,7 +81,6 @@ class ErrorHistory(Consumer):
         super().__init__(evaluator.data)
         database = self.data.database
         self.table: Final = ErrorTable(database)
-        self.marked: Final = MarkedMinutes()
         self._digests = DigestTable(
             database, "errors", _REVISION, Failures, Failures.merged
         )
@@ -95,6 +93,7 @@ class ErrorHistory(Consumer):
         self._last_upkeep_s = 0.0
         self._needs_scrub = False
         self._cursor = 0
+        self._waiting_reads = 0
 
     @property
     @override
@@ -114,6 +113,14 @@ class ErrorHistory(Consumer):
             )
             for slot, due in list(self._due.items())
         )
+
+    @override
+    async def catch_up(self, timeout_s: float | None = None) -> bool:
+        self._waiting_reads += 1
+        try:
+            return await super().catch_up(timeout_s)
+        finally:
+            self._waiting_reads -= 1
 
     async def failures(self, window: Window, *, is_ready: bool) -> Failures:
         """Return the stored failures of a window, or search it if they are not ready."""
@@ -162,7 +169,13 @@ class ErrorHistory(Consumer):
         Args:
             slice_s: The time limit for past slots, or None to search all of them.
         """
-        await asyncio.to_thread(self._follow, await self.data.feed.poll())
+        # A poll would find spans that the evaluator has yet to read, which need a search.
+        follows_evaluator = (
+            self.data.is_scheduled and not self._evaluator.health.problem
+        )
+        if self._waiting_reads or not follows_evaluator:
+            await self.data.feed.poll()
+        await asyncio.to_thread(self._follow, self.data.feed.state)
         now_s = self.data.now_s()
         if self._is_upkeep_due(now_s):
             await asyncio.to_thread(self._retry_gaps, now_s)
@@ -250,9 +263,7 @@ class ErrorHistory(Consumer):
 
     async def _search_slots(self, numbers: Sequence[int], now_s: float) -> None:
         parts = await asyncio.to_thread(lambda: [self._part(n, now_s) for n in numbers])
-        window = await Window.load(self._reader, (parts[0].start_ns, parts[-1].end_ns))
-        confirm = partial(self.marked.confirm, self._feed)
-        if not (results := await self._search.search_parts(window, parts, confirm)):
+        if not (results := await self._search.search_parts(parts, self._feed)):
             middle = len(numbers) // 2
             for half in (numbers[middle:], numbers[:middle]):
                 await self._search_slots(half, now_s)
@@ -276,7 +287,6 @@ class ErrorHistory(Consumer):
         is_growing = earlier.data or self.data.is_busy()
         effort = 1 if is_growing and _is_live(number, now_s) else _PAST_EFFORT
         start_ns, since_ns = number * SLOT_NS, max(0, due.minute) * MINUTE_NS
-        marked_ns = self.marked.until_ns(_minutes(number), self._feed)
         logged = max(_last(each, self._feed).logged for each in (number, number + 1))
         return Part(
             start_ns,
@@ -284,7 +294,6 @@ class ErrorHistory(Consumer):
             earlier,
             since_ns,
             effort,
-            marked_ns,
             has_new_records=logged > self._sequences.get(number, 0),
         )
 

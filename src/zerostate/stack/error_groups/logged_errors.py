@@ -18,7 +18,6 @@ from zerostate.stack.error_groups.origin import TraceError
 from zerostate.stack.error_groups.schemas import ErrorOrigin
 from zerostate.stack.error_groups.signature import Failure
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
-from zerostate.stack.selection.trace_sample import Window
 from zerostate.stack.store import LogQuery, LogReader, StoredLog
 from zerostate.stack.store.aggregates.exception_shapes import (
     EXCEPTION_KEYS,
@@ -44,10 +43,13 @@ _MAX_SIMULTANEOUS: Final = 100
 
 
 class Listing(NamedTuple):
-    """The rows of `exception_shapes.SCHEMA` in a window, newest first."""
+    """The rows of `exception_shapes.SCHEMA` in a range, newest first."""
 
     table: pa.Table
     is_truncated: bool
+
+
+NO_RECORDS: Final = Listing(SCHEMA.empty_table(), is_truncated=False)
 
 
 @final
@@ -55,14 +57,14 @@ class LoggedErrors:
     def __init__(self, logs: LogReader | None) -> None:
         self._logs = logs
 
-    async def listing(self, window: Window, timeout_s: float) -> Listing:
+    async def listing(self, times_ns: range, timeout_s: float) -> Listing:
         logs = cast("object", self._logs)
         if not isinstance(logs, ExceptionShapes):
-            return Listing(SCHEMA.empty_table(), is_truncated=False)
+            return NO_RECORDS
         query = LogQuery(
             has_exception=True,
-            start_ns=window.requested_start_ns,
-            end_ns=window.end_ns - 1,
+            start_ns=times_ns.start,
+            end_ns=times_ns.stop - 1,
             limit=MAX_RECORDS,
             timeout_s=timeout_s,
         )

@@ -1,20 +1,20 @@
 """The failed traces of a time range, each attributed to a diagnosed trace of its shape.
 
-The store lists every failed trace with its shape; see `failure_shapes`. Only a few traces
+The `listing` has every failed trace with its shape; see `failure_shapes`. Only a few traces
 of each shape are loaded, so a burst neither hides other errors nor takes longer.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from http import HTTPMethod
-from typing import Final, NamedTuple, TypeAlias, final
+from typing import Final, NamedTuple, final
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from zerostate.errors import TraceNotFoundError
+from zerostate.stack.derived.feed import FeedState
 from zerostate.stack.error_groups.failed_traces import (
     attributed,
     occurrences,
@@ -22,8 +22,10 @@ from zerostate.stack.error_groups.failed_traces import (
     unlisted,
 )
 from zerostate.stack.error_groups.failures import Failures, Mark, has_mark
+from zerostate.stack.error_groups.listing import FailureListing
 from zerostate.stack.error_groups.logged_errors import (
     MAX_LOADED_SHAPES,
+    NO_RECORDS,
     Listing,
     LoggedErrors,
     unexplained,
@@ -39,28 +41,17 @@ from zerostate.stack.selection.trace_sample import (
     in_batches,
     within_budget,
 )
-from zerostate.stack.selection.unmarked_failures import unmarked_failures
-from zerostate.stack.store import LogReader, OperationMetrics, Reader, Trace
+from zerostate.stack.store import LogReader, Reader, Trace
 from zerostate.stack.store.aggregates.failure_shapes import (
-    SCHEMA,
-    merge_failed_traces,
     user_of,
 )
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
+from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, minutes_of
 from zerostate.stack.store.capabilities.analysis import (
-    FailedTraces,
-    SpanRange,
     TraceSize,
 )
 from zerostate.stack.store.context.result_memory import TooManySpansError, attempt
-from zerostate.stack.store.evaluation.matching import all_of
-from zerostate.stack.store.evaluation.span_classes import SpanClasses
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
-from zerostate.stack.traceql.parser import condition_of
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
-from zerostate.trace_analysis.reading.requests import MIN_ABANDONED_NS
-from zerostate.trace_analysis.reading.signs import Sign
 from zerostate.trace_analysis.reading.tables.conventions import first_text
 
 MAX_EXACT_TRACES: Final = 100
@@ -91,13 +82,6 @@ MAX_CUT_NS: Final = 10 * MINUTE_NS
 _DIAGNOSIS: Final = "the diagnosis of an error"
 """If it raises an exception, the cause stays unknown, and the other errors are still found."""
 
-_FAILED: Final = condition_of("status = error")
-_UNMARKED: Final = condition_of("status != error")
-_LONG: Final = condition_of(f"kind != client && duration >= {MIN_ABANDONED_NS}ns")
-
-OnMarked: TypeAlias = Callable[[range], None]
-"""Receives a range of start times in which all failed spans have an error status."""
-
 
 class Part(NamedTuple):
     """A time range whose failures are attributed only to its own traces and records.
@@ -106,7 +90,6 @@ class Part(NamedTuple):
         earlier: The result of its last search, whose diagnoses are reused.
         since_ns: The traces that failed before this time have not changed since then.
         effort: The factor of `MAX_DIAGNOSED_TRACES`.
-        marked_until_ns: Its spans that failed before this time all have an error status.
         has_new_records: Whether errors have been logged since its last search.
     """
 
@@ -115,7 +98,6 @@ class Part(NamedTuple):
     earlier: Failures = Failures()
     since_ns: int = 0
     effort: int = 1
-    marked_until_ns: int = 0
     has_new_records: bool = True
 
     def may_revise(self, failure: Failure) -> bool:
@@ -129,35 +111,32 @@ class FailureSearch:
     def __init__(self, reader: Reader, logs: LogReader | None) -> None:
         self._reader, self._logs = reader, logs
         self._analysis = reader.analysis
+        self.listing: Final = FailureListing(reader.samples)
         self._logged = LoggedErrors(logs)
         self._problems = Problems()
         self._diagnosers: dict[tuple[int, int], ErrorDiagnoser] = {}
 
     async def search(self, window: Window) -> Failures:
         whole = Part(window.requested_start_ns, window.end_ns)
-        [failures] = await self.search_parts(window, [whole])
+        [failures] = await self.search_parts([whole])
         return failures.in_environment(window.environment)
 
     async def search_parts(
-        self, window: Window, parts: Sequence[Part], on_marked: OnMarked | None = None
+        self, parts: Sequence[Part], state: FeedState | None = None
     ) -> list[Failures]:
-        """Return the failures of each part of a window, with the queries of one search.
+        """Return the failures of each of some ascending parts, with the queries of one search.
 
-        The result is empty if several parts are too many for one search.
+        With a `state`, the parts must consist of whole minutes, and the store is not asked for
+        what they are known to lack. The result is empty if several parts are too many for one search.
         """
-        timeout_s = SEARCH_TIMEOUT_S
-        table, is_truncated = SCHEMA.empty_table(), False
-        if any(row.status == StatusCode.ERROR for row in window.rows):
-            table, is_truncated = await self._analysis.failed_traces(
-                window.spans(_FAILED), MAX_FAILED_TRACES, timeout_s
-            )
-        if not is_truncated and window.rows:
-            table, is_truncated = await self._with_implied(
-                window, parts, table, on_marked
-            )
-        if not is_truncated:
-            table, is_truncated = await self._with_abandoned(window, table)
-        logged = await self._logged.listing(window, timeout_s * _LOG_TIME_RATIO)
+        times_ns = range(parts[0].start_ns, parts[-1].end_ns)
+        table, is_truncated = await self.listing.traces(
+            times_ns, state, SEARCH_TIMEOUT_S
+        )
+        logged = NO_RECORDS
+        if state is None or _has_exceptions(times_ns, state):
+            timeout_s = SEARCH_TIMEOUT_S * _LOG_TIME_RATIO
+            logged = await self._logged.listing(times_ns, timeout_s)
         if len(logged.table):
             table = await asyncio.to_thread(with_logged_shapes, table, logged.table)
         # The listing has only the first and the last failed span of a trace.
@@ -165,16 +144,16 @@ class FailureSearch:
         if is_cut and len(parts) > 1:
             return []
         drafts = await asyncio.to_thread(lambda: [_Draft(e, table) for e in parts])
-        diagnoser = self._diagnoser(window)
+        diagnoser = self._diagnoser(times_ns.stop)
         await self._diagnose_drafts(diagnoser, drafts)
-        extra = await self._unlisted(diagnoser, window, table) if is_truncated else []
+        extra = await self._unlisted(diagnoser, times_ns, table) if is_truncated else []
         records = logged.table
         if len(logged.table):
             # Whether the traces of older records failed is unknown.
-            since_ns = min(table["last_ns"][-1:].to_pylist() or [window.end_ns])
+            since_ns = min(table["last_ns"][-1:].to_pylist() or [times_ns.stop])
             since_ns *= is_truncated
             rest = await asyncio.to_thread(unexplained, logged.table, table, since_ns)
-            rest = await self._outside_cut_traces(window, rest, timeout_s)
+            rest = await self._outside_cut_traces(times_ns, rest, state)
             logged = Listing(rest, logged.is_truncated or is_truncated)
         found = []
         for draft in drafts:
@@ -186,65 +165,9 @@ class FailureSearch:
             found.append(await asyncio.to_thread(joined.without_echoes))
         return found
 
-    async def _with_implied(
-        self,
-        window: Window,
-        parts: Sequence[Part],
-        marked: pa.Table,
-        on_marked: OnMarked | None,
-    ) -> tuple[pa.Table, bool]:
-        """Add the traces whose spans may have failed without an error status, and say if any are missing."""
-        spans = window.spans(_UNMARKED)
-        starts_ns = [e.marked_until_ns for e in parts if e.marked_until_ns < e.end_ns]
-        if not starts_ns:
-            return marked, False
-        spans = spans._replace(first_ns=max(spans.first_ns, min(starts_ns)))
-        # Searches list the classes of all spans too, so they share the cached results.
-        classes = await self._analysis.classes(
-            spans._replace(condition=None), SEARCH_TIMEOUT_S
-        )
-        table, is_cut = await self._with_sign(spans, classes, Sign.IMPLIED_FAILURE)
-        if on_marked and not is_cut:
-            end_ns = pc.min(table["first_ns"]).as_py() if len(table) else window.end_ns
-            on_marked(range(spans.first_ns, end_ns))
-        if not len(table):
-            return marked, is_cut
-        return await asyncio.to_thread(merge_failed_traces, [marked, table]), is_cut
-
-    async def _with_abandoned(
-        self, window: Window, marked: pa.Table
-    ) -> tuple[pa.Table, bool]:
-        """Add the traces whose requests were abandoned, and say if any may be missing."""
-        if not any(map(_may_be_slow_operation, window.rows)):
-            return marked, False
-        spans = window.spans(_UNMARKED, _LONG)
-        classes = await self._analysis.classes(spans, SEARCH_TIMEOUT_S)
-        table, is_cut = await self._with_sign(spans, classes, Sign.LONG_OPERATION)
-        if not len(table):
-            return marked, is_cut
-        is_listed = pc.is_in(table["trace_id"], marked["trace_id"].combine_chunks())
-        candidates = table["trace_id"].filter(pc.invert(is_listed)).to_pylist()
-        found = await unmarked_failures(self._reader, candidates, SEARCH_TIMEOUT_S)
-        failed = pa.array([trace_id for trace_id, _ in found.ids], pa.binary())
-        parts = [marked, table.filter(pc.is_in(table["trace_id"], failed))]
-        return await asyncio.to_thread(
-            merge_failed_traces, parts
-        ), is_cut or found.is_truncated
-
-    async def _with_sign(
-        self, spans: SpanRange, classes: SpanClasses, sign: Sign
-    ) -> FailedTraces:
-        table, is_cut = SCHEMA.empty_table(), False
-        if (condition := classes.condition(sign)) is not None:
-            spans = spans._replace(condition=all_of(spans.condition, condition))
-            table, is_cut = await self._analysis.failed_traces(
-                spans, MAX_FAILED_TRACES, SEARCH_TIMEOUT_S
-            )
-        return table, is_cut or not classes.covers(sign)
-
-    def _diagnoser(self, window: Window) -> ErrorDiagnoser:
+    def _diagnoser(self, end_ns: int) -> ErrorDiagnoser:
         """Repeated searches share the service at each address, whose lookup is slow."""
-        key = self._analysis.generation, window.end_ns
+        key = self._analysis.generation, end_ns
         if key not in self._diagnosers:
             # The searches of an older slot must not displace that of the current one.
             newest = sorted(e for e in self._diagnosers if e[0] == key[0])[-1:]
@@ -267,28 +190,21 @@ class FailureSearch:
         return first_text(cause.exception, "exception.stacktrace") if cause else ""
 
     async def _outside_cut_traces(
-        self, window: Window, logged: pa.Table, timeout_s: float
+        self, times_ns: range, logged: pa.Table, state: FeedState | None
     ) -> pa.Table:
-        """Omit the records of traces whose failed spans start just outside the window.
+        """Omit the records of traces whose failed spans start just outside a range.
 
-        Otherwise they would form a group that no wider window has.
+        Otherwise they would form a group that no wider range has.
         """
-        spans, traced = (
-            window.spans(_FAILED),
-            logged.filter(pc.field("trace_id") != b""),
-        )
-        times_ns = traced["time_ns"].to_numpy()
-        margins = []
-        if (times_ns < spans.first_ns + MAX_CUT_NS).any():
-            margins.append((max(0, spans.first_ns - MAX_CUT_NS), spans.first_ns))
-        if (times_ns + MAX_CUT_NS > spans.last_ns).any():
-            margins.append((spans.last_ns, spans.last_ns + MAX_CUT_NS))
-        for first_ns, last_ns in margins:
-            failed, _ = await self._analysis.failed_traces(
-                spans._replace(first_ns=first_ns, last_ns=last_ns),
-                MAX_FAILED_TRACES,
-                timeout_s,
-            )
+        start_ns, end_ns = times_ns.start, times_ns.stop
+        traced_ns = logged.filter(pc.field("trace_id") != b"")["time_ns"].to_numpy()
+        margins_ns = []
+        if (traced_ns < start_ns + MAX_CUT_NS).any():
+            margins_ns.append(range(max(0, start_ns - MAX_CUT_NS), start_ns))
+        if (traced_ns >= end_ns - MAX_CUT_NS).any():
+            margins_ns.append(range(end_ns, end_ns + MAX_CUT_NS))
+        for margin_ns in filter(None, margins_ns):
+            failed, _ = await self.listing.traces(margin_ns, state, SEARCH_TIMEOUT_S)
             is_cut = pc.is_in(logged["trace_id"], failed["trace_id"].combine_chunks())
             logged = logged.filter(pc.invert(is_cut))
         return logged
@@ -326,20 +242,21 @@ class FailureSearch:
         wanted: dict[bytes, TraceSize] = {}
         # Newest first, because an address that is resolved also serves the earlier calls.
         for draft in reversed(drafts):
-            wanted |= _affordable(draft.changed_traces(sizes), sizes)
+            wanted |= _loadable(draft.changed_traces(sizes), sizes)
         failures = await self._diagnose(diagnoser, wanted)
         for draft in drafts:
             own = draft.open_rows.items()
             draft.by_row |= {row: failures[key] for key, row in own if key in failures}
 
     async def _unlisted(
-        self, diagnoser: ErrorDiagnoser, window: Window, table: pa.Table
+        self, diagnoser: ErrorDiagnoser, times_ns: range, table: pa.Table
     ) -> list[Failure]:
+        window = await Window.load(self._reader, (times_ns.start, times_ns.stop))
         ids = await asyncio.to_thread(_exemplars, window, table)
-        sizes = _affordable(ids, await self._analysis.sizes(ids))
+        sizes = _loadable(ids, await self._analysis.sizes(ids))
         failures = filter(None, (await self._diagnose(diagnoser, sizes)).values())
-        # Rollups have whole minutes, and so exceed the window.
-        return [e for e in failures if window.start_ns <= e.start_ns < window.end_ns]
+        # Rollups have whole minutes, and so exceed the range.
+        return [each for each in failures if each.start_ns in times_ns]
 
     async def _diagnose(
         self, diagnoser: ErrorDiagnoser, sizes: Mapping[bytes, TraceSize]
@@ -451,14 +368,9 @@ class _Draft:
         )
 
 
-def _may_be_slow_operation(row: OperationMetrics) -> bool:
-    """Rule out most traffic by its rollups, because a search of attributes costs a query."""
-    is_http = (
-        row.kind == SpanKind.SERVER
-        and row.operation.partition(" ")[0] in HTTPMethod.__members__
-    )
-    is_other = is_http or row.kind in (SpanKind.CLIENT, SpanKind.CONSUMER)
-    return not is_other and row.slowest.duration_ns >= MIN_ABANDONED_NS
+def _has_exceptions(times_ns: range, state: FeedState) -> bool:
+    entries = map(state.entries.get, minutes_of(times_ns.start, times_ns.stop))
+    return any(each and each.exceptions for each in entries)
 
 
 def _records_in(part: Part, records: pa.Table) -> pa.Table:
@@ -471,7 +383,7 @@ def _skips_a_part(table: pa.Table, parts: Sequence[Part]) -> bool:
     return any(((first_ns < e.start_ns) & (last_ns >= e.end_ns)).any() for e in parts)
 
 
-def _affordable(
+def _loadable(
     trace_ids: Sequence[bytes], sizes: Mapping[bytes, TraceSize]
 ) -> dict[bytes, TraceSize]:
     stored = [key for key in trace_ids if key in sizes]

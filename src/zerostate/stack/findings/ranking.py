@@ -1,6 +1,7 @@
 """The findings of one stored trace, and those of a time range, ranked."""
 
 import asyncio
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, final
@@ -146,7 +147,7 @@ class FindingRanker:
             condition_of("kind != client"),
             condition_of(in_service) if service else None,
         )
-        sample = Sample([], is_complete=False)
+        sample = Sample([], math.inf)
         if stored is None:
             sample = await self._analysis.sampled_traces(spans, SAMPLED_TRACES)
         known, other_ids = set(sample.trace_ids), []

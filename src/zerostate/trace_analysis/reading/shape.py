@@ -112,6 +112,11 @@ class Shape(NamedTuple):
     statement_text: StatementText = StatementText.NO_QUERY
     is_retried: bool = False
 
+    @property
+    def may_be_awaited(self) -> bool:
+        """Whether it is an operation or a handler whose result a request may wait for."""
+        return (self.role is Role.OPERATION or self.is_handler) and self.expects_result
+
     @classmethod
     def of(
         cls,

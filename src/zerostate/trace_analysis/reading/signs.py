@@ -174,19 +174,13 @@ FEATURES: Final = (
 )
 """The example of a later feature overrides that of an earlier one."""
 
+NOTABLE_KEYS: Final = (
+    *(*VALUE_KEYS, keys.ERROR_TYPE, dialects.ERROR_FLAG, *keys.RETRY_REASON),
+    *(*dialects.THROWN, *dialects.RESPONSE_RECORDERS),
+)
+
 NOTABLE: Final = any_of(
-    [
-        "status = error",
-        f"duration >= {keys.MIN_WAIT_NS}ns",
-        has_any(
-            *VALUE_KEYS,
-            keys.ERROR_TYPE,
-            dialects.ERROR_FLAG,
-            *keys.RETRY_REASON,
-            *dialects.THROWN,
-            *dialects.RESPONSE_RECORDERS,
-        ),
-    ]
+    ["status = error", f"duration >= {keys.MIN_WAIT_NS}ns", has_any(*NOTABLE_KEYS)]
 )
 """The condition for the spans that may have any sign. Most queries and internal spans have none."""
 
@@ -212,11 +206,9 @@ def signs_of(
             signs |= Sign.DECLINED_JOB
         if shape.ending is Ending.CALLER_LEFT:
             signs |= Sign.DEPARTURE
-        is_operation = shape.role is Role.OPERATION
-        if is_operation and span.error is not None:
+        if shape.role is Role.OPERATION and span.error is not None:
             signs |= Sign.INNER_FAILURE
-        may_be_awaited = (is_operation or shape.is_handler) and shape.expects_result
-        if may_be_awaited and span.duration_ns >= MIN_ABANDONED_NS:
+        if shape.may_be_awaited and span.duration_ns >= MIN_ABANDONED_NS:
             signs |= Sign.LONG_OPERATION
     return signs
 

@@ -9,6 +9,7 @@ from kit.stack.spans import T0_NS, batch, of_service, span
 from kit.stack.temp_store import async_temporary_store
 from kit.stack.traffic import during, traffic
 from zerostate.stack.error_groups import history as error_history
+from zerostate.stack.error_groups import listing
 from zerostate.stack.error_groups import search as error_search
 from zerostate.stack.findings import latency_findings
 from zerostate.stack.otlp import Event, SpanKind
@@ -116,7 +117,7 @@ def test_error_with_countless_messages_leaves_room_for_others(monkeypatch):
 
 
 def test_incomplete_search_still_lists_every_failing_operation(monkeypatch):
-    monkeypatch.setattr(error_search, "MAX_FAILED_TRACES", 10)
+    monkeypatch.setattr(listing, "MAX_FAILED_TRACES", 10)
     burst = [_failure(n, "late", duration_ms=n) for n in range(2, 30)]
 
     body = _get("errors", of_service("shop", span(1, 1, "old", error=True), *burst))

@@ -100,6 +100,9 @@ def test_gap_of_a_timeout_is_searched_again_with_a_delay(monkeypatch):
         raise QueryDeadlineError("timed out")
 
     async def scenario(stack, errors):
+        trace_id = _failed(1, "get", 0).trace_id
+        record = exception_record("OSError", "full", T0_NS, trace_id=trace_id)
+        await stack.store.logs.write_protobuf(log_request(record))
         with monkeypatch.context() as patch:
             patch.setattr(type(stack.store.logs), "exception_shapes", time_out)
             await errors.history.catch_up(inf)

@@ -19,7 +19,9 @@ def evaluation_route(evaluator: Evaluator, errors: ErrorHistory) -> Route:
     async def state(_request: Request) -> Response:
         health, version = evaluator.health, evaluator.data.feed.version
         is_current = not evaluator.data.is_scheduled or (
-            version is not None and version == evaluator.version == errors.version
+            version is not None
+            and version == evaluator.version
+            and errors.covered_sequence >= evaluator.covered_sequence
         )
         success_s = min(health.success_s, errors.health.success_s)
         age_s = evaluator.data.clock.wall_ns() / NS_PER_S - success_s

@@ -20,10 +20,6 @@ TIMEOUT: Final = "analysis timeout"
 """The cause of the omission that `newest_traces` and `split` report when they time out."""
 
 
-RANK_FACTORS: Final = {4: 0x85EBCA6B, 12: 0x9E3779B1}
-"""The factor of the four bytes at each offset of a trace id; see `sample_rank`."""
-
-
 class SpanRange(NamedTuple):
     """The spans that match a condition and start in an inclusive range."""
 
@@ -59,16 +55,18 @@ class Population(NamedTuple):
 
 
 class Sample(NamedTuple):
+    """Traces, and the number for which each stands. It is infinite after a timeout."""
+
     trace_ids: list[bytes]
-    is_complete: bool
-    """Whether it has every trace."""
+    weight: float
+
+    @property
+    def is_complete(self) -> bool:
+        return self.weight == 1
 
 
 Fields: TypeAlias = Mapping[str, Attribute | Field]
 """Fields of spans, by the name of their column."""
-
-FailedTraces: TypeAlias = tuple[pa.Table, bool]
-"""A table of `failure_shapes.SCHEMA`, newest first, and whether older traces may be missing."""
 
 
 class Analysis(Protocol):
@@ -82,7 +80,7 @@ class Analysis(Protocol):
     async def sampled_traces(self, spans: SpanRange, limit: int) -> Sample:
         """Return a uniform sample of the traces that have one of `spans`.
 
-        It consists of the traces with the lowest `sample_rank`, so it changes little when
+        It consists of the traces whose ids have the lowest hashes, so it changes little when
         the time range moves. It is empty on timeout.
         """
 
@@ -94,11 +92,6 @@ class Analysis(Protocol):
 
     async def traces(self, trace_ids: Sequence[bytes]) -> dict[bytes, Trace]:
         """Load the stored traces among `trace_ids`."""
-
-    async def failed_traces(
-        self, spans: SpanRange, limit: int, timeout_s: float
-    ) -> FailedTraces:
-        """Return the shapes of the traces of `spans`, which must select only failed spans."""
 
     async def classes(self, spans: SpanRange, timeout_s: float) -> SpanClasses:
         """Return at least the classes of the notable ones of `spans`, or mark the result as incomplete."""
@@ -125,14 +118,6 @@ def distinct_schema(strings: Fields, numbers: Fields) -> pa.Schema:
     return pa.schema(
         dict.fromkeys(strings, pa.string()) | dict.fromkeys(numbers, pa.float64())
     )
-
-
-def sample_rank(trace_id: bytes) -> int:
-    """Return a hash that all backends can compute, and that also shuffles sequential ids."""
-    words = (
-        int.from_bytes(trace_id[at : at + 4]) * f for at, f in RANK_FACTORS.items()
-    )
-    return sum(words) % 2**32
 
 
 def report_timeout() -> None:

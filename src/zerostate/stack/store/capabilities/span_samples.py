@@ -3,11 +3,13 @@
 from collections.abc import Mapping, Sequence
 from typing import Final, Protocol
 
+from zerostate.stack.store.aggregates.failure_shapes import FailedTraces
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.window_sample import (
     BUCKET_BITS,
 )
 from zerostate.trace_analysis.reading.columns.spans import Spans
+from zerostate.trace_analysis.reading.signs import Sign
 
 BUCKETS: Final = 2**BUCKET_BITS
 """The last two bytes of a trace id are its bucket. Samplers decide by the bytes before."""
@@ -36,3 +38,11 @@ class SpanSamples(Protocol):
 
     async def of_traces(self, trace_ids: Sequence[bytes]) -> Spans:
         """Return all spans of the traces."""
+
+    async def failed_traces(
+        self, sign: Sign, starts_ns: range, limit: int, timeout_s: float
+    ) -> FailedTraces:
+        """Return the shapes of the spans that start in a range and have a sign, by trace.
+
+        `sign` is one of `Sign.OF_FAILED`. A span with an error status has no other.
+        """

@@ -101,6 +101,7 @@ class Choice(NamedTuple):
 
     indices: Array
     factors: Array
+    is_whole: bool
 
 
 class _Candidates(NamedTuple):
@@ -139,7 +140,8 @@ def choose_sample(
     if groups > 1:
         _complete_traces(draws)
     choices = [
-        Choice(e.indices[e.factors > 0], e.factors[e.factors > 0]) for e in draws
+        Choice(indices[factors > 0], factors[factors > 0], bool((factors == 1).all()))
+        for indices, _, factors in draws
     ]
     return choices, sorted(cut_s)
 

@@ -65,8 +65,8 @@ from zerostate.stack.store.model.logs import (
     resource_members,
 )
 from zerostate.stack.store.model.records import Accepted, SpanOrigin
+from zerostate.stack.store.queries.error_text import exception_columns
 from zerostate.stack.store.queries.expressions import call
-from zerostate.stack.store.queries.failed_spans import exception_columns
 from zerostate.stack.store.writing.group_commit import GroupCommitQueue, Outcome
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.trace_analysis.reading.log_fields import OBJECT_START

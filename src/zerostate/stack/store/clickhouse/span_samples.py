@@ -2,12 +2,13 @@
 
 # ruff: noqa: S608  # statements contain only our own names, numbers and hex digits
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from threading import Lock
 from time import monotonic
 from typing import TYPE_CHECKING, Final, cast, final
 
+import pyarrow as pa
 from sqlglot import exp
 from typing_extensions import override
 
@@ -15,6 +16,7 @@ from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities import window_sample as rule
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.clickhouse.conditions import ended_since
+from zerostate.stack.store.clickhouse.failed_traces import failed_traces_of
 from zerostate.stack.store.clickhouse.fields import KIND, to_clickhouse_sql
 from zerostate.stack.store.clickhouse.intervals import (
     Intervals,
@@ -32,6 +34,7 @@ from zerostate.stack.store.queries.backend import BackendSelection, BackendSnaps
 from zerostate.stack.store.queries.span_samples import Run, SqlSamples
 from zerostate.trace_analysis.reading.columns.spans import Spans
 from zerostate.trace_analysis.reading.roles import ID_IN_NAME
+from zerostate.trace_analysis.reading.signs import Sign
 
 if TYPE_CHECKING:
     from zerostate.stack.store.clickhouse.selection import ClickHouseSelection
@@ -101,6 +104,12 @@ class ClickHouseSamples(SqlSamples):
             return self._counts
 
     @override
+    def read_failures(
+        self, sign: Sign, starts_ns: range, snapshot: BackendSnapshot
+    ) -> Iterator[pa.Table]:
+        return failed_traces_of(sign, starts_ns, snapshot)
+
+    @override
     def read_traces(
         self, trace_ids: Sequence[bytes], snapshot: BackendSnapshot
     ) -> Spans:
@@ -148,7 +157,8 @@ class ClickHouseSamples(SqlSamples):
             extra=f", {factor} AS sample_factor",
         )
         steps_s = sorted({at * rule.STEP_S for at, _ in cut if at >= 0})
-        return weighted_spans(sample, "sample_factor")._replace(cut_steps_s=steps_s)
+        weighted = weighted_spans(sample, "sample_factor")
+        return weighted._replace(cut_steps_s=steps_s, is_sample=factor != "1")
 
 
 def _count(backend: ClickHouseBackend, minutes: Intervals) -> dict[int, int]:

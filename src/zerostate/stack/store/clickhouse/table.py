@@ -207,6 +207,9 @@ class ClickHouseBackend:
         )
         return not self._rows(one_too_many, TRACES)
 
+    def possibly_failed(self, _spans: BackendSelection, /) -> None:
+        return None
+
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
         first, last = (prefix.ljust(32, digit) for digit in "0f")
         trace_id = exp.column("TraceId")
@@ -272,6 +275,9 @@ class ClickHouseBackend:
             self._spans(where, start_ns, last_ns),
             copied_minutes=cache(partial(self.rollups.copied_minutes, *minutes)),
         )
+
+    def from_memory(self) -> Self:
+        return self
 
     def start_range(self) -> tuple[int, int] | None:
         oldest_ns, newest_ns = self._time_range()

@@ -1,5 +1,6 @@
 """The `Analysis` of SQL backends, which merges the results of parts of a time range."""
 
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -11,15 +12,12 @@ import pyarrow as pa
 from sqlglot import exp, parse_one, select
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.otlp import StatusCode
-from zerostate.stack.store.aggregates.failure_shapes import SCHEMA, merge_failed_traces
 from zerostate.stack.store.aggregates.span_metrics import (
     BUCKETS_PER_OCTAVE,
     MINUTE_NS,
     nearest_rank,
 )
 from zerostate.stack.store.capabilities.analysis import (
-    FailedTraces,
     Fields,
     Population,
     Sample,
@@ -37,25 +35,18 @@ from zerostate.stack.store.queries.backend import (
     TooManySpansError,
 )
 from zerostate.stack.store.queries.expressions import Column
-from zerostate.stack.store.queries.failed_spans import failed_traces_query
 from zerostate.stack.store.queries.planner import plan_selections
 from zerostate.stack.store.queries.search import newest_in
 from zerostate.stack.store.queries.span_classes import classes_of
 from zerostate.stack.store.queries.titles import find_titles
-from zerostate.stack.store.queries.trace_sample import sample_of
 from zerostate.stack.traceql.syntax import (
-    Binary,
     Expression,
     Field,
     Intrinsic,
-    Literal,
     Type,
 )
 from zerostate.trace_analysis.labels.trace_title import Title
 from zerostate.units import NS_PER_US
-
-MAX_FAILED_TRACES: Final = 500_000
-"""Maximum number of failed traces per query: 34 MB, and 0.2 s to merge."""
 
 _Result = TypeVar("_Result")
 
@@ -63,7 +54,12 @@ _Result = TypeVar("_Result")
 _SIZES: Final = (
     select("trace_id", "count(*)", "sum(duration_ns)").from_(SPANS).group_by("trace_id")
 )
-_ANY_SPAN: Final = select("status").from_(SPANS).limit(1)
+_SAMPLE: Final = (
+    select("trace_id", "count(*) OVER ()")
+    .from_(select("trace_id").distinct().from_(SPANS).subquery("traces"))
+    .order_by("md5(hex(trace_id))")
+)
+_SAMPLE_TIMEOUT_S: Final = 10
 _HISTOGRAMS: Final = f"""
     SELECT is_met, floor(ln(lasted + 1) / ln(2) * {BUCKETS_PER_OCTAVE}) AS bucket,
         start_ns - start_ns % {{step_ns}} AS step, sum(span_weight), sum(span_weight * lasted),
@@ -93,14 +89,16 @@ class SqlAnalysis:
 
     async def sampled_traces(self, spans: SpanRange, limit: int) -> Sample:
         with suppress(QueryDeadlineError, TooManySpansError):
-            return await self._run(partial(sample_of, spans, limit))
+            return await self._run(partial(_sample, spans, limit))
         report_timeout()
-        return Sample([], is_complete=False)
+        return Sample([], math.inf)
 
     async def sizes(self, trace_ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
-        return await self._run(
-            lambda snapshot: snapshot.sizes(trace_ids, partial(_sizes, snapshot))
-        )
+        def measure(stored: BackendSnapshot) -> dict[bytes, TraceSize]:
+            snapshot = stored.from_memory()
+            return snapshot.sizes(trace_ids, partial(_sizes, snapshot))
+
+        return await self._run(measure)
 
     async def titles(self, trace_ids: Sequence[bytes]) -> dict[bytes, Title]:
         return await self._run(
@@ -111,12 +109,6 @@ class SqlAnalysis:
         if not trace_ids:
             return {}
         return await self._run(partial(_traces, trace_ids))
-
-    async def failed_traces(
-        self, spans: SpanRange, limit: int, timeout_s: float
-    ) -> FailedTraces:
-        limit = min(limit, MAX_FAILED_TRACES)
-        return await self._run(partial(_failed_traces, spans, limit, timeout_s))
 
     async def classes(self, spans: SpanRange, timeout_s: float) -> SpanClasses:
         def list_classes(snapshot: BackendSnapshot) -> SpanClasses:
@@ -169,9 +161,17 @@ def _newest_traces(query: TraceQuery, snapshot: BackendSnapshot) -> list[bytes]:
     return list(newest)
 
 
+def _sample(spans: SpanRange, limit: int, snapshot: BackendSnapshot) -> Sample:
+    snapshot = snapshot.with_deadline(monotonic() + _SAMPLE_TIMEOUT_S)
+    found = snapshot.select_range(spans.first_ns, spans.last_ns, spans.condition)
+    rows = found.rows(_SAMPLE.limit(limit))
+    return Sample([key for key, _ in rows], rows[0][1] / len(rows) if rows else 1)
+
+
 def _traces(
     trace_ids: Sequence[bytes], snapshot: BackendSnapshot
 ) -> dict[bytes, Trace]:
+    snapshot = snapshot.from_memory()
     snapshot.prefetch(trace_ids)
     return snapshot.traces(trace_ids)
 
@@ -181,67 +181,6 @@ def _sizes(
 ) -> dict[bytes, TraceSize]:
     rows = snapshot.of_traces(trace_ids).rows(_SIZES) if trace_ids else ()
     return {key: TraceSize(count, total_ns) for key, count, total_ns in rows}
-
-
-def _failed_traces(
-    spans: SpanRange, limit: int, timeout_s: float, snapshot: BackendSnapshot
-) -> FailedTraces:
-    snapshot = snapshot.with_deadline(monotonic() + timeout_s)
-
-    def shapes(part: BackendSelection) -> pa.Table:
-        # DuckDB takes far longer to plan the statement than to look for one span.
-        if snapshot.dialect == "duckdb" and not part.rows(_ANY_SPAN):
-            return SCHEMA.empty_table()
-        query = partial(
-            failed_traces_query,
-            snapshot.dialect,
-            MAX_FAILED_TRACES + 1,
-            only_errors=_requires_error(spans.condition),
-        )
-        with suppress(TooManySpansError):
-            return part.table(*query(grouped=True), SCHEMA)
-        return part.table(*query(grouped=False), SCHEMA)
-
-    parts, is_truncated = list[pa.Table](), False
-    try:
-        for part in snapshot.partial_results(spans, "failed", shapes):
-            if (inside := _inside(part, spans)) is None:
-                exact = snapshot.select_range(
-                    spans.first_ns, spans.last_ns, spans.condition
-                )
-                parts = [shapes(exact)]
-                break
-            parts.append(inside)
-            # The statement's own limit may have cut off traces in the range.
-            is_truncated = len(part) > MAX_FAILED_TRACES
-            if is_truncated or sum(map(len, parts)) > limit:
-                break
-    except (QueryDeadlineError, TooManySpansError):
-        is_truncated = True
-    is_truncated |= sum(map(len, parts)) > limit
-    return merge_failed_traces(parts)[:limit], is_truncated
-
-
-def _requires_error(condition: Expression | None) -> bool:
-    match condition:
-        case Binary("&&", left, right):
-            return _requires_error(left) or _requires_error(right)
-        case Binary("=", Field(Intrinsic.STATUS), Literal(StatusCode.ERROR)):
-            return True
-    return False
-
-
-def _inside(part: pa.Table, spans: SpanRange) -> pa.Table | None:
-    """Return the traces with a failed span in the range, or None if `part` cannot tell."""
-    first_ns, last_ns = part["first_ns"].to_numpy(), part["last_ns"].to_numpy()
-    is_later = last_ns > spans.last_ns
-    if (is_later & (first_ns < spans.first_ns)).any():
-        return None
-    if is_later.any():
-        last_ns = np.where(is_later, first_ns, last_ns)
-        part = part.set_column(SCHEMA.names.index("last_ns"), "last_ns", [last_ns])
-    is_inside = (last_ns >= spans.first_ns) & (last_ns <= spans.last_ns)
-    return part if is_inside.all() else part.filter(is_inside)
 
 
 def _split(

@@ -195,6 +195,12 @@ class BackendSnapshot(Protocol):
     def with_deadline(self, deadline_s: float) -> Self:
         """Return this snapshot with a query deadline on the monotonic clock."""
 
+    def from_memory(self) -> Self:
+        """Return a snapshot of the same spans that reads the newest from memory, if it can.
+
+        It has no stored rollups of those, so it serves only reads of spans.
+        """
+
     def start_range(self) -> tuple[int, int] | None:
         """Return the earliest and latest span start times, or None without spans."""
 
@@ -258,6 +264,12 @@ class BackendSnapshot(Protocol):
 
         A part MAY exceed the time range, and its result MAY come from an earlier call with
         the same condition and `key`.
+        """
+
+    def possibly_failed(self, spans: BackendSelection, /) -> set[bytes] | None:
+        """Return at least the traces of `spans` that have one of `Sign.OF_FAILED`.
+
+        The result is None unless they are few, and the backend knows them without a query.
         """
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:

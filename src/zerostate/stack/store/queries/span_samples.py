@@ -1,7 +1,7 @@
 """The `SpanSamples` of SQL backends. Python reads each distinct combination of attributes once."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from time import monotonic
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
@@ -11,8 +11,13 @@ import pyarrow as pa
 from sqlglot import exp, parse_one
 
 from zerostate._base.caches import memoise
+from zerostate.errors import QueryDeadlineError
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
+from zerostate.stack.store.aggregates.failure_shapes import (
+    FailedTraces,
+    merge_failed_traces,
+)
 from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.window_sample import (
     id_columns,
@@ -40,6 +45,7 @@ from zerostate.trace_analysis.reading.columns.spans import (
 from zerostate.trace_analysis.reading.origin import Origin
 from zerostate.trace_analysis.reading.schedules import UNSCHEDULED, schedule_of
 from zerostate.trace_analysis.reading.shape import Shape
+from zerostate.trace_analysis.reading.signs import Sign
 from zerostate.trace_analysis.reading.standard_form import SpanFacts
 from zerostate.trace_analysis.reading.tables.schedule_keys import SCHEDULE_KEYS
 from zerostate.units import NS_PER_S
@@ -111,6 +117,30 @@ class SqlSamples(ABC):
         if not trace_ids:
             return Spans.of(())
         return await self._query(partial(self.read_traces, trace_ids))
+
+    async def failed_traces(
+        self, sign: Sign, starts_ns: range, limit: int, timeout_s: float
+    ) -> FailedTraces:
+        def collect(snapshot: BackendSnapshot) -> FailedTraces:
+            snapshot = snapshot.from_memory().with_deadline(monotonic() + timeout_s)
+            parts, is_truncated = [], False
+            try:
+                for part in self.read_failures(sign, starts_ns, snapshot):
+                    parts.append(part)
+                    if is_truncated := sum(map(len, parts)) > limit:
+                        break
+            except (QueryDeadlineError, TooManySpansError):
+                is_truncated = True
+            return merge_failed_traces(parts)[:limit], is_truncated
+
+        result: FailedTraces = await self._run(collect)
+        return result
+
+    @abstractmethod
+    def read_failures(
+        self, sign: Sign, starts_ns: range, snapshot: BackendSnapshot
+    ) -> Iterator[pa.Table]:
+        """Yield tables of `failure_shapes.SCHEMA` for disjoint parts of the spans, newest first."""
 
     @abstractmethod
     def read_traces(

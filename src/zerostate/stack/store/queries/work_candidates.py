@@ -85,6 +85,12 @@ def work_parts(
     snapshot: BackendSnapshot, candidates: BackendSelection, query: SpansetExpression
 ) -> Iterator[BackendSelection]:
     """Yield disjoint parts of `candidates` that include every match of `query`, newest first."""
+    if _Need(Sign.OF_FAILED) in _needs(query) and not _relates_spans(query):
+        failed = snapshot.possibly_failed(candidates)
+        if failed is not None:
+            if failed:
+                yield candidates.narrowed(0, candidates.last_start_ns, failed)
+            return
     [(count, first_ns, last_ns, longest_ns)] = candidates.rows(_EXTENT) or [(0,) * 4]
     if not count:
         return

@@ -22,10 +22,12 @@ from zerostate.stack.store.segments.legacy.migration import import_v1_wal
 from zerostate.stack.store.segments.logs.log_store import LogStore
 from zerostate.stack.store.segments.metrics.metric_segments import MetricSegments
 from zerostate.stack.store.segments.read.earlier_spans import EarlierSpans
+from zerostate.stack.store.segments.read.partial_cache import PartialCache
 from zerostate.stack.store.segments.read.query_runner import SegmentQueryRunner
+from zerostate.stack.store.segments.read.recent_segments import RecentSegments
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.segment_cache import SegmentCache
-from zerostate.stack.store.segments.read.snapshot import Snapshot
+from zerostate.stack.store.segments.read.snapshot import FAILED_IDS_BYTES, Snapshot
 from zerostate.stack.store.segments.read.span_samples import SegmentSamples
 from zerostate.stack.store.segments.read.summary_cache import SummaryCache
 from zerostate.stack.store.segments.write.catalog import Catalog
@@ -84,6 +86,8 @@ class DurableStore:
         self.metrics = MetricStore(self.metric_segments)
         self._substores = (self.logs, self.metric_segments)
         self.eraser = SegmentEraser(self._spans, self.logs, self.metric_segments)
+        self._recent = RecentSegments()
+        self._spans.compactor.on_sealed = self._recent.keep
         self._spans.start()
         segment_set = self._spans.segment_set
         self._rollups = RollupCache(log, self._spans.files)
@@ -98,6 +102,8 @@ class DurableStore:
                     self._rollups,
                     summary_cache=SummaryCache(),
                     segment_cache=SegmentCache(),
+                    recent=self._recent,
+                    failed_ids=PartialCache(FAILED_IDS_BYTES),
                 ),
             ),
             partial(SegmentSamples, segment_set),
@@ -168,15 +174,19 @@ class DurableStore:
         # Independently: on a full disk, one store may wait for the other to free space.
         async with asyncio.TaskGroup() as tasks:
             for name, work, delay_s in (
-                ("span_segments", self._spans.tidy, interval_s),
+                ("span_segments", self._tidy_spans, interval_s),
                 ("log_segments", self.logs.tidy, interval_s),
                 ("metric_segments", self.metric_segments.tidy, interval_s),
                 ("scrubbing", self._scrub, 0),
             ):
                 tasks.create_task(repeat(name, work, interval_s, delay_s=delay_s))
 
-    async def tidy(self) -> None:
+    async def _tidy_spans(self) -> None:
+        self._recent.expire()
         await self._spans.tidy()
+
+    async def tidy(self) -> None:
+        await self._tidy_spans()
         for substore in self._substores:
             await substore.tidy()
         await self._scrub()

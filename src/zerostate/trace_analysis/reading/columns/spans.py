@@ -69,6 +69,7 @@ class Spans(NamedTuple):
         parents: The index of each span's parent, or its own if there is none.
         links: Pairs of the keys of a span and of the span that it links to.
         cut_steps_s: The starts of the steps in which a sample omits most of a huge trace.
+        is_sample: Whether the store has left out some spans of the range that was read.
     """
 
     rows: Array
@@ -77,6 +78,7 @@ class Spans(NamedTuple):
     origins: Sequence[Origin]
     links: Array
     cut_steps_s: Sequence[int] = ()
+    is_sample: bool = False
 
     @classmethod
     def of(cls, records: Iterable[SpanRecord]) -> Self:

@@ -11,12 +11,12 @@ from sqlglot import exp, select
 from zerostate.stack.store.aggregates.exception_shapes import RESOURCE_KEYS, SCHEMA
 from zerostate.stack.store.model.logs import LogQuery
 from zerostate.stack.store.queries.backend import SPANS
-from zerostate.stack.store.queries.expressions import substitute
-from zerostate.stack.store.queries.failed_spans import (
+from zerostate.stack.store.queries.error_text import (
     exception_columns,
     json_member,
     json_text,
 )
+from zerostate.stack.store.queries.expressions import substitute
 from zerostate.stack.store.segments.format.columns import LOG_READINGS
 from zerostate.stack.store.segments.format.log_table import lacks_readings
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints

@@ -8,6 +8,7 @@ used segment instead of the oldest, nearly every lookup in a large store would d
 entire segment.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from threading import Lock
 from typing import Final, final
@@ -21,6 +22,7 @@ from typing_extensions import override
 from zerostate._base.caches import Cache
 from zerostate.errors import StoreCorruptError
 from zerostate.stack.server.memory_budget import MEMORY
+from zerostate.stack.store.capabilities.analysis import TraceSize
 from zerostate.stack.store.segments.engine import UnreadableError
 from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.format.segment_files import SegmentFiles
@@ -197,6 +199,21 @@ def matching_indices(
     ids = stored[indices].view("V16")[:, 0].tolist()
     is_wanted = np.fromiter(map(set(trace_ids).__contains__, ids), bool, len(ids))
     return np.asarray(indices[is_wanted])
+
+
+def sizes_in(
+    tables: Iterable[pa.Table], trace_ids: Collection[bytes]
+) -> dict[bytes, TraceSize]:
+    """Measure the traces that have spans in some tables, in less time than SQL takes to plan."""
+    counts, totals_ns = Counter[bytes](), Counter[bytes]()
+    for table in tables:
+        rows = matching_indices(table, trace_ids, None)
+        ids = _trace_index(table)[0][rows].view("V16")[:, 0].tolist()
+        counts.update(ids)
+        durations_ns = table["duration_ns"].to_numpy()[rows].tolist()
+        for key, duration_ns in zip(ids, durations_ns, strict=True):
+            totals_ns[key] += duration_ns
+    return {key: TraceSize(count, totals_ns[key]) for key, count in counts.items()}
 
 
 @per_table

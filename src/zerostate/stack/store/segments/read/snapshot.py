@@ -12,7 +12,7 @@ from collections.abc import (
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import takewhile
-from typing import Final, Self
+from typing import Final, Self, cast
 from weakref import ref
 
 import numpy as np
@@ -48,13 +48,17 @@ from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.format.segment_metadata import names_in_resource
 from zerostate.stack.store.segments.read.conditions import Conditions
+from zerostate.stack.store.segments.read.failed_spans import failed_ids_in
 from zerostate.stack.store.segments.read.id_conditions import id_literal, trace_id_in
 from zerostate.stack.store.segments.read.minute_spans import MinuteSpans
+from zerostate.stack.store.segments.read.partial_cache import PartialCache
+from zerostate.stack.store.segments.read.recent_segments import RecentSegments
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.segment_cache import (
     SegmentCache,
     matching_indices,
     segment_columns,
+    sizes_in,
 )
 from zerostate.stack.store.segments.read.segment_spans import SegmentSpans
 from zerostate.stack.store.segments.read.span_ends import last_end_ns
@@ -80,6 +84,15 @@ _MAX_JOINED_SPANS: Final = 2_000_000
 _MIN_SLICE_SPANS: Final = 10_000
 """Smaller segments share a slice, so that a small store is sampled uniformly."""
 
+_MAX_UNREAD_SPANS: Final = 140_000
+"""Beyond two segments, SQL rules out the traces without failures sooner than they are converted."""
+
+_MAX_RARE_FAILURES: Final = 200
+"""Of more failed traces, a search needs only the newest, and finds them sooner by itself."""
+
+FAILED_IDS_BYTES: Final = 8 * 10**6
+_ID_BYTES: Final = 100
+
 _RESOURCES: Final = select("resource").distinct().from_(SPANS)
 
 
@@ -91,10 +104,15 @@ class Snapshot:
     deadline_s: float = math.inf
     summary_cache: SummaryCache = field(default_factory=SummaryCache)
     segment_cache: SegmentCache = field(default_factory=SegmentCache)
+    recent: RecentSegments = field(default_factory=RecentSegments)
+    failed_ids: PartialCache = field(default_factory=PartialCache)
     dialect: Dialect = "duckdb"
 
     def with_deadline(self, deadline_s: float) -> Self:
         return replace(self, deadline_s=deadline_s)
+
+    def from_memory(self) -> Self:
+        return replace(self, segments=self.recent.substituted(self.segments))
 
     def start_range(self) -> tuple[int, int] | None:
         if not self.segments:
@@ -263,7 +281,15 @@ class Snapshot:
     def sizes(
         self, trace_ids: Sequence[bytes], measure: Measure
     ) -> dict[bytes, TraceSize]:
-        return self.rollups.partials.of_traces(trace_ids, self.segments, measure)
+        def measure_quickly(ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
+            tables = [each.table for each in self._segments_containing(ids)]
+            if any(each is None for each in tables):
+                return measure(ids)
+            return sizes_in(tables, ids)
+
+        return self.rollups.partials.of_traces(
+            trace_ids, self.segments, measure_quickly
+        )
 
     def partial_results(
         self,
@@ -279,6 +305,26 @@ class Snapshot:
             in_range,
             lambda batch: compute(self._spans(batch, over(batch, self.engine.files))),
         )
+
+    def possibly_failed(self, spans: BackendSelection) -> set[bytes] | None:
+        if not (own := cast("SegmentSpans", spans).segments):
+            return set()
+        segments = (*own, *self.sharing_traces(own))
+        unread = (each for each in segments if not self.failed_ids.get(ref(each)))
+        if sum(each.span_count for each in unread) > _MAX_UNREAD_SPANS:
+            return None
+        ids = set[bytes]().union(*map(self.failed_in, segments))
+        return ids if len(ids) <= _MAX_RARE_FAILURES else None
+
+    def failed_in(self, segment: Segment) -> frozenset[bytes]:
+        """Return the `failed_ids_in` a segment, or too many to be rare, and keep them."""
+        if entry := self.failed_ids.get(ref(segment)):
+            return cast("frozenset[bytes]", entry[1])
+        ids = frozenset[bytes]()
+        for part in self.recent.substituted([segment]):
+            ids |= failed_ids_in(self, part, _MAX_RARE_FAILURES + 1)
+        self.failed_ids.put(ref(segment), [segment], ids, len(ids) * _ID_BYTES)
+        return ids
 
     def trace_ids(self, prefix: str, limit: int) -> tuple[bytes, ...]:
         first, last = (

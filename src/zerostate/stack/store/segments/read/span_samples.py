@@ -1,6 +1,6 @@
 """The `SpanSamples` of the segment store, which reads dictionary-encoded columns directly."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, cast, final
 from weakref import ref
@@ -23,12 +23,13 @@ from zerostate.stack.store.capabilities.window_sample import (
 from zerostate.stack.store.context.cancellation import check_deadline
 from zerostate.stack.store.queries.backend import BackendSelection, BackendSnapshot
 from zerostate.stack.store.queries.span_samples import (
-    Converted,
     Run,
     SqlSamples,
     joined,
 )
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
+from zerostate.stack.store.segments.read.converted_rows import converted_rows
+from zerostate.stack.store.segments.read.failed_spans import failed_traces_of
 from zerostate.stack.store.segments.read.minute_counts import MinuteCounts
 from zerostate.stack.store.segments.read.segment_cache import (
     matching_indices,
@@ -37,14 +38,13 @@ from zerostate.stack.store.segments.read.segment_cache import (
 from zerostate.stack.store.segments.read.segment_spans import SegmentSpans
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.store.segments.read.span_conversion import (
-    convert_table,
     read_columns,
     spans_in,
-    with_event_facts,
 )
 from zerostate.stack.store.segments.read.span_ends import last_end_ns
 from zerostate.stack.store.segments.write.segment_set import SegmentSet
-from zerostate.trace_analysis.reading.columns.spans import Array, Spans
+from zerostate.trace_analysis.reading.columns.spans import Spans
+from zerostate.trace_analysis.reading.signs import Sign
 
 _LIVE_NS: Final = 3 * MINUTE_NS
 _MAX_CACHED_BUCKETS: Final = BUCKETS // 8
@@ -55,19 +55,6 @@ _MAX_CACHED_SPANS: Final = 360_000
 
 _MAX_GROUP_SPANS: Final = 250_000
 """The spans from which a sample is chosen at a time, at about 120 bytes each."""
-
-_MIN_CACHED_RATIO: Final = 1 / 2
-"""A new segment of which a window keeps this share is converted entirely, and cached, because
-the next two windows overlap it."""
-
-_SMALL_SPANS: Final = 10_000
-"""The rows of such a segment take a megabyte, which even shrunken caches hold."""
-
-_BATCH_BYTES: Final = 8 * 10**6
-"""Smaller samples of segments are converted together, because much of that cost is fixed."""
-
-_LABEL_BYTES: Final = 1_000
-"""Size of a shape or an origin."""
 
 
 @final
@@ -85,6 +72,14 @@ class SegmentSamples(SqlSamples):
         self, first_ns: int, last_ns: int, snapshot: BackendSnapshot
     ) -> Spans:
         stored = cast("Snapshot", snapshot)
+        spans = self._read_window(first_ns, last_ns, stored.from_memory())
+        # While its converted rows are cached, the failures of a file cost little to note.
+        for each in stored.segments:
+            if each.table is None and first_ns <= each.last_start_ns <= last_ns:
+                stored.failed_in(each)
+        return spans
+
+    def _read_window(self, first_ns: int, last_ns: int, stored: Snapshot) -> Spans:
         segments = dict(_of_window(stored, first_ns, last_ns))
         keys = (
             _keys(stored, e, is_cached=is_cached) for e, is_cached in segments.items()
@@ -96,13 +91,22 @@ class SegmentSamples(SqlSamples):
             MEMORY.scaled(_MAX_GROUP_SPANS, _MAX_GROUP_SPANS // 2),
         )
         selections = zip(segments, (each.indices for each in choices), strict=True)
-        if not (parts := list(_rows(stored, selections, segments))):
-            return Spans.of(())._replace(cut_steps_s=cut_steps_s)
-        factors = np.concatenate([each.factors for each in choices])
-        for part in parts:
-            own_factors, factors = np.split(factors, [len(part.rows)])
-            part.rows["weight"] *= own_factors
-        return joined(parts)._replace(cut_steps_s=cut_steps_s)
+        cacheable = {each for each, is_cached in segments.items() if is_cached}
+        spans = Spans.of(())
+        if parts := list(converted_rows(stored, selections, cacheable)):
+            factors = np.concatenate([each.factors for each in choices])
+            for part in parts:
+                own_factors, factors = np.split(factors, [len(part.rows)])
+                part.rows["weight"] *= own_factors
+            spans = joined(parts)
+        is_sample = not all(each.is_whole for each in choices)
+        return spans._replace(cut_steps_s=cut_steps_s, is_sample=is_sample)
+
+    @override
+    def read_failures(
+        self, sign: Sign, starts_ns: range, snapshot: BackendSnapshot
+    ) -> Iterator[pa.Table]:
+        return failed_traces_of(sign, starts_ns, cast("Snapshot", snapshot))
 
     @override
     def read(
@@ -119,7 +123,7 @@ class SegmentSamples(SqlSamples):
     def read_traces(
         self, trace_ids: Sequence[bytes], snapshot: BackendSnapshot
     ) -> Spans:
-        selection = snapshot.of_traces(trace_ids)
+        selection = snapshot.from_memory().of_traces(trace_ids)
         tables = (
             table.take(matching_indices(table, trace_ids, None))
             for table in _tables(selection, BUCKETS, trace_ids)
@@ -173,62 +177,6 @@ def _keys(stored: Snapshot, segment: Segment, *, is_cached: bool) -> pa.Table:
     if is_cached:
         stored.rollups.partials.put(key, [segment], keys, keys.nbytes)
     return keys
-
-
-def _rows(
-    stored: Snapshot,
-    selections: Iterable[tuple[Segment, Array]],
-    is_cached: Mapping[Segment, bool],
-) -> Iterator[Converted]:
-    """Yield converted copies of the spans at some indices of each segment, in their order."""
-    tables: dict[Segment, pa.Table] = {}
-    size_bytes = 0
-    for segment, indices in selections:
-        if not len(indices):
-            continue
-        part = _selected(stored, segment, indices, is_cached=is_cached[segment])
-        if not isinstance(part, Converted):
-            tables[segment] = part
-            size_bytes += part.get_total_buffer_size()
-        if tables and (isinstance(part, Converted) or size_bytes > _BATCH_BYTES):
-            yield _convert_together(tables)
-            tables, size_bytes = {}, 0
-        if isinstance(part, Converted):
-            yield part
-    if tables:
-        yield _convert_together(tables)
-
-
-def _convert_together(tables: Mapping[Segment, pa.Table]) -> Converted:
-    table = pa.concat_tables(tables.values(), promote_options="default")
-    return convert_table(table, tables.keys())
-
-
-def _selected(
-    stored: Snapshot, segment: Segment, indices: Array, *, is_cached: bool
-) -> Converted | pa.Table:
-    """Return a copy of some spans of a segment, converted only if the result is cached."""
-    check_deadline(stored.deadline_s)
-    key = "sample rows", ref(segment)
-    if entry := stored.rollups.partials.get(key):
-        whole: Converted = entry[1]
-    else:
-        table = segment_columns(segment, stored.engine.files, read_columns(segment))
-        # Without spare memory, the result would be evicted before its next use.
-        has_room = is_cached and (
-            len(table) <= _SMALL_SPANS or MEMORY.spare_bytes() > 0
-        )
-        if len(indices) < len(table) * _MIN_CACHED_RATIO or not has_room:
-            return with_event_facts(table.take(indices))
-        whole = convert_table(with_event_facts(table), [segment])
-        size_bytes = whole.rows.nbytes + whole.links.nbytes
-        size_bytes += (len(whole.shapes) + len(whole.origins)) * _LABEL_BYTES
-        stored.rollups.partials.put(key, [segment], whole, size_bytes)
-    rows = whole.rows.take(indices)
-    links = whole.links
-    if len(links):
-        links = links[np.isin(links[:, 0], rows["key"])]
-    return whole._replace(rows=rows, links=links)
 
 
 def _segments(selection: BackendSelection) -> SegmentSpans:

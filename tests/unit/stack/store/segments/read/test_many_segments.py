@@ -8,7 +8,7 @@ from kit.stack.stores import one, with_store
 from zerostate.stack.store import TraceQuery
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities import window_sample
-from zerostate.stack.store.segments.read import span_conversion, span_samples
+from zerostate.stack.store.segments.read import converted_rows, span_conversion
 from zerostate.stack.traceql import parse
 
 
@@ -40,7 +40,7 @@ def test_minute_counts_do_not_chase_later_seals(tmp_path, monkeypatch):
 def test_weights_stay_with_their_spans_if_some_segments_are_cached(
     tmp_path, monkeypatch
 ):
-    selected = span_samples._selected
+    selected = converted_rows._selected
 
     def convert_oldest(stored, segment, indices, **_):
         table = selected(stored, segment, indices, is_cached=False)
@@ -53,7 +53,7 @@ def test_weights_stay_with_their_spans_if_some_segments_are_cached(
             await _seal(store, number)
         return await store.reader.samples.of_window(T0_NS, T0_NS + MINUTE_NS - 1)
 
-    monkeypatch.setattr(span_samples, "_selected", convert_oldest)
+    monkeypatch.setattr(converted_rows, "_selected", convert_oldest)
     # The newest segment is read first.
     monkeypatch.setattr(
         window_sample, "sample_factors", lambda *_: np.float32([3, 2, 1])

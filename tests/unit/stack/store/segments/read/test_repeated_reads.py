@@ -16,13 +16,13 @@ from zerostate.stack.comparison.failure_summary import summarise_failures
 from zerostate.stack.otlp import Event, Link, SpanKind
 from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.store import DurableStore, TraceQuery
-from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.segments.engine import Engine
 from zerostate.stack.store.segments.read import segment_cache, span_samples, trace_rows
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Filter
+from zerostate.trace_analysis.reading.signs import Sign
 from zerostate.units import NS_PER_S
 
 TIMES = T0_NS, T0_NS + 60 * NS_PER_S
@@ -57,6 +57,7 @@ async def stored(path, *files):
         for spans in files:
             await store.write(batch(of_service("shop", *spans)))
             await store._spans.flush()
+        store._recent.shrink(0)
         yield store
 
 
@@ -128,13 +129,14 @@ def test_failure_summary_searches_only_the_logs_with_exceptions(tmp_path, spy):
     asyncio.run(run())
 
 
-def test_segment_without_failures_needs_no_query_of_shapes(tmp_path, spy):
+def test_failed_traces_are_listed_without_sql(tmp_path, spy):
     async def run():
-        async with stored(tmp_path, [span(1, 1)]) as store:
-            query = spy(Engine, "table")
-            spans = SpanRange(FAILED.condition, *TIMES)
-            table, _ = await store.reader.analysis.failed_traces(spans, 10, 60)
-            assert len(table) == query.call_count == 0
+        async with stored(tmp_path, [span(1, 1), span(2, 1, error=True)]) as store:
+            query = spy(Engine, "_cursor")
+            list_traces = store.reader.samples.failed_traces
+            found = [await list_traces(e, range(*TIMES), 9, 60) for e in Sign.OF_FAILED]
+            assert [len(table) for table, _ in found] == [1, 0, 0]
+            assert query.call_count == 0
 
     asyncio.run(run())
 

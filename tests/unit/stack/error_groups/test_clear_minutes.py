@@ -1,9 +1,9 @@
-"""The spans that are searched again for failures without an error status."""
+"""The spans that are searched again for failures."""
 
 import pytest
 
 from zerostate.stack.derived.feed import FeedEntry, FeedState
-from zerostate.stack.error_groups.marked_minutes import MarkedMinutes
+from zerostate.stack.error_groups.clear_minutes import ClearMinutes
 from zerostate.units import NS_PER_S
 
 _MINUTES = range(10, 15)
@@ -27,17 +27,17 @@ def _after(state, at_s, change="arrived"):
     )
 
 
-def _searched(marked, state, first_s, end_s=900):
-    marked.confirm(state, range(first_s * NS_PER_S, end_s * NS_PER_S))
-    return marked
+def _searched(clear, state, first_s, end_s=900):
+    clear.confirm(state, range(first_s * NS_PER_S, end_s * NS_PER_S))
+    return clear
 
 
-def _until_s(marked, state):
-    return marked.until_ns(_MINUTES, state) / NS_PER_S
+def _until_s(clear, state):
+    return clear.until_ns(_MINUTES, state) / NS_PER_S
 
 
 def test_unsearched_range_is_searched_from_its_first_spans():
-    assert _until_s(MarkedMinutes(), _START) == 600
+    assert _until_s(ClearMinutes(), _START) == 600
 
 
 @pytest.mark.parametrize(
@@ -45,33 +45,33 @@ def test_unsearched_range_is_searched_from_its_first_spans():
     [("arrived", 700), ("deleted", 660), ("expired", 660), ("logged", 900)],
 )
 def test_search_resumes_at_the_first_changed_span(change, expected_s):
-    marked = _searched(MarkedMinutes(), _START, 600)
-    assert _until_s(marked, _after(_START, 700, change)) == expected_s
+    clear = _searched(ClearMinutes(), _START, 600)
+    assert _until_s(clear, _after(_START, 700, change)) == expected_s
 
 
 def test_search_resumes_at_the_earliest_arrival_of_several_polls():
-    marked = _searched(MarkedMinutes(), _START, 600)
-    assert _until_s(marked, _after(_after(_START, 670), 700)) == 670
+    clear = _searched(ClearMinutes(), _START, 600)
+    assert _until_s(clear, _after(_after(_START, 670), 700)) == 670
 
 
 def test_resumed_search_completes_its_minute():
     state = _after(_START, 700)
-    marked = _searched(_searched(MarkedMinutes(), _START, 600), state, 700)
-    assert _until_s(marked, state) == 900
+    clear = _searched(_searched(ClearMinutes(), _START, 600), state, 700)
+    assert _until_s(clear, state) == 900
 
 
 def test_search_that_skips_unknown_spans_does_not_complete_their_minute():
     state = _after(_START, 700)
-    marked = _searched(_searched(MarkedMinutes(), _START, 600), state, 701)
-    assert _until_s(marked, state) == 700
+    clear = _searched(_searched(ClearMinutes(), _START, 600), state, 701)
+    assert _until_s(clear, state) == 700
 
 
 def test_minute_with_a_failure_is_searched_from_before_it():
     state = _after(_START, 700)
-    marked = _searched(_searched(MarkedMinutes(), _START, 600), state, 700, end_s=705)
-    assert _until_s(marked, _after(state, 710)) == 700
+    clear = _searched(_searched(ClearMinutes(), _START, 600), state, 700, end_s=705)
+    assert _until_s(clear, _after(state, 710)) == 700
 
 
 def test_rebuilt_feed_invalidates_all_searches():
-    marked = _searched(MarkedMinutes(), _START, 600)
-    assert _until_s(marked, _START._replace(epoch=1)) == 600
+    clear = _searched(ClearMinutes(), _START, 600)
+    assert _until_s(clear, _START._replace(epoch=1)) == 600
