@@ -30,7 +30,7 @@ from benchmarks.support.workloads import Recording
 from zerostate.stack.config.store_address import StoreAddress
 from zerostate.stack.error_groups import search as error_search
 from zerostate.stack.gaps import search as gap_search
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import DurableStore, Reader
 from zerostate.stack.store.clickhouse.store import ClickHouseStore
 from zerostate.stack.store.queries.analysis import SqlAnalysis

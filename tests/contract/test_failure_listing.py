@@ -9,7 +9,7 @@ from kit.stack.incidents import Clock, analyses_of
 from kit.stack.recording import Recording, http
 from kit.stack.spans import T0_NS
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store.capabilities import window_sample
 from zerostate.stack.store.queries.span_samples import SqlSamples
 from zerostate.trace_analysis.reading.signs import Sign

@@ -14,7 +14,7 @@ from zerostate.stack.api.routes import query_routes
 from zerostate.stack.error_groups import search as error_search
 from zerostate.stack.error_groups.logged_errors import LoggedErrors
 from zerostate.stack.otlp import Event
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import LogQuery, SeriesQuery, TraceQuery
 from zerostate.stack.store.logged_exceptions import (
     MAX_RECORDS,

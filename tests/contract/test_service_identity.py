@@ -12,7 +12,7 @@ from kit.stack.spans import T0_NS
 from zerostate.stack.api.routes import query_routes
 from zerostate.stack.pipelines import Pipelines
 from zerostate.stack.pipelines.config.configuration import parse_configuration
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.trace_analysis.reading.service_names import spelling_condition
 

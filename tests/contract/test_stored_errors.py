@@ -20,7 +20,7 @@ from zerostate.stack.error_groups.origin import ErrorDiagnoser
 from zerostate.stack.error_groups.search import FailureSearch
 from zerostate.stack.error_groups.signature import Failure
 from zerostate.stack.incidents.evaluator import Evaluator
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.stack.triage.store import TriageStore
 

@@ -19,7 +19,7 @@ from zerostate.stack.alerts.states import RESOLVED_RETENTION_NS, Alert, State
 from zerostate.stack.error_groups.schemas import ErrorGroup
 from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.incidents.listing import IncidentListing
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import Reader
 from zerostate.trace_analysis.incidents.lifecycle.incident import short_hash
 from zerostate.units import NS_PER_S

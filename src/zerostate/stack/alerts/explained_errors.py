@@ -11,7 +11,7 @@ from typing import Final
 from zerostate.stack.error_groups.schemas import ErrorGroup
 from zerostate.stack.error_groups.triage import ErrorTriage
 from zerostate.stack.incidents.schemas import Incident
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import Reader
 from zerostate.units import NS_PER_S
 

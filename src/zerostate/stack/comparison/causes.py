@@ -11,9 +11,8 @@ from zerostate.stack.comparison.operation_changes import Pairs
 from zerostate.stack.comparison.schemas import ComparedCause
 from zerostate.stack.otlp import ValueMap
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
-from zerostate.stack.selection.fitting import fitting_records
+from zerostate.stack.selection.fitting import fitting_records, within_budget
 from zerostate.stack.selection.span_set import SpanSet
-from zerostate.stack.selection.trace_sample import within_budget
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogQuery, LogReader, Reader
 from zerostate.stack.store.capabilities.analysis import SpanRange, TraceSize

@@ -26,8 +26,7 @@ from zerostate.stack.comparison.log_changes import (
     places_of,
 )
 from zerostate.stack.otlp import Attributes, SpanKind, StatusCode
-from zerostate.stack.selection.fitting import fitting_page, fitting_pages
-from zerostate.stack.selection.trace_sample import sample_traces
+from zerostate.stack.selection.fitting import fitting_page, fitting_pages, sample_traces
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogPage, LogQuery, LogReader, Trace
 from zerostate.stack.store.capabilities.analysis import Analysis

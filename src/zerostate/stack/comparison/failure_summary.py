@@ -6,8 +6,8 @@ from typing import Final, NamedTuple
 
 from zerostate.stack.error_groups.logged_errors import LoggedErrors
 from zerostate.stack.error_groups.origin import ErrorDiagnoser, TraceError
+from zerostate.stack.selection.fitting import sample_traces
 from zerostate.stack.selection.span_set import SpanSet
-from zerostate.stack.selection.trace_sample import sample_traces
 from zerostate.stack.store import LogReader, Reader
 
 MAX_DIAGNOSED_TRACES: Final = 60

@@ -6,8 +6,8 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from zerostate.errors import QueryDeadlineError
+from zerostate.stack.selection.fitting import within_budget
 from zerostate.stack.selection.span_set import SpanSet
-from zerostate.stack.selection.trace_sample import within_budget
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import Reader, Trace, outlines_in
 from zerostate.stack.store.evaluation.series import SELECTION

@@ -14,7 +14,7 @@ from zerostate.stack.error_groups.schemas import (
     ErrorGroups,
 )
 from zerostate.stack.error_groups.signature import Failure, Signature
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.trace_analysis.error_groups.fingerprint import (
     message_key,

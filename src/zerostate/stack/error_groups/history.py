@@ -29,7 +29,7 @@ from zerostate.stack.error_groups.table import (
     Slot,
 )
 from zerostate.stack.otlp import StatusCode
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS

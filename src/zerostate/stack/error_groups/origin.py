@@ -29,8 +29,11 @@ from zerostate.stack.error_groups.task_errors import (
     without_cancelled_tasks,
 )
 from zerostate.stack.otlp import AnyValue, Attributes, Span, SpanKind, StatusCode
-from zerostate.stack.selection.fitting import fitting_records, fitting_traces
-from zerostate.stack.selection.trace_sample import MAX_READ_SPANS
+from zerostate.stack.selection.fitting import (
+    MAX_READ_SPANS,
+    fitting_records,
+    fitting_traces,
+)
 from zerostate.stack.store import (
     LogQuery,
     LogReader,

@@ -34,13 +34,13 @@ from zerostate.stack.error_groups.logged_errors import (
 from zerostate.stack.error_groups.origin import ErrorDiagnoser, TraceError
 from zerostate.stack.error_groups.signature import Failure, user_hash
 from zerostate.stack.otlp import SpanKind, StatusCode
-from zerostate.stack.selection.fitting import fitting_traces
-from zerostate.stack.selection.trace_sample import (
+from zerostate.stack.selection.fitting import (
     MAX_READ_SPANS,
-    Window,
+    fitting_traces,
     in_batches,
     within_budget,
 )
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import LogReader, Reader, Trace
 from zerostate.stack.store.aggregates.failure_shapes import (
     user_of,

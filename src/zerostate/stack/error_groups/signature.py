@@ -18,7 +18,7 @@ from zerostate.stack.error_groups.schemas import ErrorOrigin, Impact
 from zerostate.stack.otlp import AnyValue, SpanKind, StatusCode
 from zerostate.stack.otlp.model import kind_name
 from zerostate.stack.selection.request_queries import FAILED_SPAN
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import StoredSpan
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.model.sampling_weight import weight_of

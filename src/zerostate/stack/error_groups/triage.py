@@ -30,7 +30,7 @@ from zerostate.stack.error_groups.schemas import (
 )
 from zerostate.stack.error_groups.search import FailureSearch
 from zerostate.stack.error_groups.table import Occurrences
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import minutes_of
 from zerostate.stack.triage.store import Section, TriageEntry

@@ -7,7 +7,7 @@ from typing import Final, TypeAlias
 
 from zerostate.stack.otlp import StatusCode
 from zerostate.stack.otlp.model import kind_name
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import Durations, OperationMetrics
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.reading.named_spans import may_name, recorded_as

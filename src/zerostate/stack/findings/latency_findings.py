@@ -23,7 +23,8 @@ from zerostate.stack.findings.latency_comparison import (
 )
 from zerostate.stack.findings.population import population_of
 from zerostate.stack.findings.schemas import RankedFinding
-from zerostate.stack.selection.trace_sample import Window, sample_traces
+from zerostate.stack.selection.fitting import sample_traces
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import Durations, Reader
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.aggregates.span_metrics import MAX_DURATION_NS, MINUTE_NS

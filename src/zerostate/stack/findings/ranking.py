@@ -29,13 +29,14 @@ from zerostate.stack.findings.tally import (
 )
 from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.selection.fitting import LARGE_TRACES, fitting_sample
-from zerostate.stack.selection.trace_sample import (
+from zerostate.stack.selection.fitting import (
+    LARGE_TRACES,
     MAX_READ_SPANS,
-    Window,
+    fitting_sample,
     in_batches,
     within_budget,
 )
+from zerostate.stack.selection.window import Window
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import OperationMetrics, Reader, StoredSpan, Trace
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS

@@ -16,7 +16,7 @@ from zerostate.stack.derived.span_reader import Reading
 from zerostate.stack.findings.ranking import tallies_of
 from zerostate.stack.findings.sampling import CHOICE, choices
 from zerostate.stack.findings.tally import StoredTally, Tally
-from zerostate.stack.selection.trace_sample import MAX_READ_SPANS, within_budget
+from zerostate.stack.selection.fitting import MAX_READ_SPANS, within_budget
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.analysis import TraceSize
 from zerostate.trace_analysis.reading.columns.spans import Array

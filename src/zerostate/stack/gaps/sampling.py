@@ -5,7 +5,7 @@ from collections import defaultdict
 from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.derived.limits import MAX_UNSAMPLED_SPANS
 from zerostate.stack.gaps.schemas import Gap
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.service_identity import Service

@@ -13,8 +13,12 @@ from zerostate.stack.gaps.failures import observe_error
 from zerostate.stack.gaps.refutations import REFUTATIONS
 from zerostate.stack.gaps.schemas import Gap, Gaps
 from zerostate.stack.otlp import StatusCode
-from zerostate.stack.selection.fitting import fitting_traces
-from zerostate.stack.selection.trace_sample import MAX_READ_SPANS, Window, within_budget
+from zerostate.stack.selection.fitting import (
+    MAX_READ_SPANS,
+    fitting_traces,
+    within_budget,
+)
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import LogReader, Reader, Trace
 from zerostate.stack.store.context.result_memory import attempt
 from zerostate.stack.store.model.service_identity import Service

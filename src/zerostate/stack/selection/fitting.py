@@ -4,14 +4,14 @@ The shares leave room for the request's other reads. They also apply in backgrou
 where no request sets a limit.
 """
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store import LogPage, LogQuery, LogReader, StoredLog, Trace
-from zerostate.stack.store.capabilities.analysis import Analysis
+from zerostate.stack.store.capabilities.analysis import Analysis, TraceSize
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.context.result_memory import (
     MAX_RESULT_BYTES,
@@ -24,11 +24,50 @@ from zerostate.stack.store.context.result_memory import (
 LARGE_TRACES: Final = "large traces"
 """The cause of the omission of traces that are too large to analyse."""
 
+MAX_READ_SPANS: Final = 20_000
+"""Maximum number of spans that one sample loads: about a second of CPU time."""
+
+_BATCH_SPANS: Final = 4_000
+"""The spans that `in_batches` lets a caller hold in memory at a time."""
+
 _TRACES_BYTES: Final = MAX_RESULT_BYTES // 2
 _PAGE_BYTES: Final = MAX_RESULT_BYTES // 4
 
 _MAX_FAILED_READS: Final = 20
 """Isolating one oversized trace among a thousand takes about ten failed reads."""
+
+
+def within_budget(
+    trace_ids: Iterable[bytes], sizes: Mapping[bytes, TraceSize], max_spans: int
+) -> dict[bytes, TraceSize]:
+    """Return the first stored traces that fit into `max_spans`, skipping larger ones."""
+    chosen = {}
+    for key in trace_ids:
+        if key in sizes and sizes[key].span_count <= max_spans:
+            chosen[key] = sizes[key]
+            max_spans -= sizes[key].span_count
+    return chosen
+
+
+def in_batches(sizes: Mapping[bytes, TraceSize]) -> Iterator[list[bytes]]:
+    """Yield the traces in their order, with few spans at a time or as a single trace."""
+    batch: list[bytes] = []
+    span_count = 0
+    for key, size in sizes.items():
+        if batch and span_count + size.span_count > MEMORY.scaled(_BATCH_SPANS):
+            yield batch
+            batch, span_count = [], 0
+        batch.append(key)
+        span_count += size.span_count
+    if batch:
+        yield batch
+
+
+async def sample_traces(analysis: Analysis, trace_ids: Sequence[bytes]) -> list[Trace]:
+    """Load as many of the traces as `MAX_READ_SPANS` and memory allow, in their order."""
+    chosen = within_budget(trace_ids, await analysis.sizes(trace_ids), MAX_READ_SPANS)
+    traces = await fitting_sample(analysis, list(chosen))
+    return [traces[key] for key in chosen if key in traces]
 
 
 async def fitting_traces(

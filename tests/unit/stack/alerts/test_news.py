@@ -12,7 +12,7 @@ from zerostate.errors import StoreUnavailableError
 from zerostate.stack.alerts.news import MAX_PER_PERIOD
 from zerostate.stack.alerts.notifications import ERROR_GROUP, INCIDENT, LIMIT
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 
 _SLOW = during(60, 100, query=400)

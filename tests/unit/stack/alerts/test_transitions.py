@@ -11,7 +11,7 @@ from kit.stack.traffic import during, traffic
 from zerostate.stack.alerts.explained_errors import covers
 from zerostate.stack.alerts.news import MAX_PER_PERIOD
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 
 _INCIDENTS = f"{WEBHOOK}notify: [incidents]"
 _ERRORS = f"{WEBHOOK}notify: [errors]"

@@ -10,7 +10,7 @@ from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.derived import data
 from zerostate.stack.derived.request_counts import View
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
 
 _MINUTE = T0_NS // MINUTE_NS

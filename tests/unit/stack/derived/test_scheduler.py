@@ -17,7 +17,7 @@ from zerostate.stack.comparison.evidence import EvidenceReader
 from zerostate.stack.derived import scheduler, span_reader
 from zerostate.stack.derived.scheduler import INTERVAL_S, POLL_INTERVAL_S, Scheduler
 from zerostate.stack.incidents import explanations, summariser
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.server import periodic
 from zerostate.trace_analysis.incidents.detector import replay
 

@@ -21,7 +21,7 @@ from zerostate.stack.error_groups.table import (
     Slot,
 )
 from zerostate.stack.selection import fitting
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store.queries import outlines
 
 

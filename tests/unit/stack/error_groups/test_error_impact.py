@@ -7,7 +7,7 @@ from kit.stack.logs import exception_record, log_request
 from kit.stack.recording import MYSQL, Recording, http
 from kit.stack.spans import T0_NS
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 
 
 def test_operation_takes_precedence_over_the_route_of_a_gateway():

@@ -16,7 +16,7 @@ from unit.stack.error_groups.test_grouping import NODE
 from unit.stack.error_groups.test_triage import exception, with_stack
 from zerostate.stack.error_groups import history, signature
 from zerostate.stack.error_groups.group_ids import Identity, stable_hash
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import LogQuery
 
 __all__ = ["with_stack"]

@@ -18,7 +18,8 @@ from zerostate.stack.findings.ranking import FindingRanker
 from zerostate.stack.incidents.error_logs import summarise_errors
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.selection import fitting
-from zerostate.stack.selection.trace_sample import Window, sample_traces
+from zerostate.stack.selection.fitting import sample_traces
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import LogQuery
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.context.omissions import collect_omissions

@@ -4,7 +4,7 @@ from starlette.datastructures import QueryParams
 
 from zerostate.stack.api.params import get_param
 from zerostate.stack.api.time_range import range_ns
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store import Reader
 
 

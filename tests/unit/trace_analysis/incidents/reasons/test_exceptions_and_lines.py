@@ -5,7 +5,7 @@ import pytest
 from kit.stack.reasons import FAULT, TIMES, examine, failing, requests, slow, thrown
 from kit.stack.recording import Recording
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.selection import trace_sample
+from zerostate.stack.selection import fitting
 from zerostate.trace_analysis.timing.profiles import (
     PROFILE_EVENT,
     Frame,
@@ -92,7 +92,7 @@ def test_exception_of_a_parent_span_counts_for_a_failed_step():
 
 
 def test_exception_figures_say_so_if_not_all_traces_could_be_read(monkeypatch):
-    monkeypatch.setattr(trace_sample, "MAX_READ_SPANS", 50)
+    monkeypatch.setattr(fitting, "MAX_READ_SPANS", 50)
 
     found = examine(_throwing(lambda at: at in FAULT and thrown("KeyError", "price")))
 

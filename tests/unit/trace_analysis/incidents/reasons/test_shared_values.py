@@ -17,7 +17,7 @@ from kit.stack.reasons import (
 from kit.stack.recording import Recording
 from zerostate.stack.comparison import evidence
 from zerostate.stack.otlp import Event, SpanKind
-from zerostate.stack.selection import trace_sample
+from zerostate.stack.selection import fitting
 from zerostate.trace_analysis.incidents.reasons.sources import reasons_of
 
 _ODD = [at for at in FAULT if at % 2]
@@ -215,7 +215,7 @@ def test_figures_of_a_sample_say_so():
 
 
 def test_figures_say_so_if_not_all_traces_could_be_read(monkeypatch):
-    monkeypatch.setattr(trace_sample, "MAX_READ_SPANS", 60)
+    monkeypatch.setattr(fitting, "MAX_READ_SPANS", 60)
 
     found = examine(_by_parity("tenant", "a", "b"))
 

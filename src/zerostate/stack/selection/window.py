@@ -1,14 +1,11 @@
-"""Bounded samples of complete traces, and the scope of analyses based on them."""
+"""The scope of an analysis: a time range, an environment, and the rollups of their spans."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Self
+from typing import Self
 
-from zerostate.stack.selection.fitting import fitting_sample
-from zerostate.stack.server.memory_budget import MEMORY
-from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader, Trace
+from zerostate.stack.store import MetricsQuery, OperationMetrics, Reader
 from zerostate.stack.store.aggregates.span_metrics import minutes_of
-from zerostate.stack.store.capabilities.analysis import Analysis, SpanRange, TraceSize
+from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.model.service_identity import Service, display_names
 from zerostate.stack.traceql.parser import condition_of
@@ -18,12 +15,6 @@ from zerostate.trace_analysis.reading.service_names import (
     selects,
     service_condition,
 )
-
-MAX_READ_SPANS: Final = 20_000
-"""Maximum number of spans that one sample loads: about a second of CPU time."""
-
-_BATCH_SPANS: Final = 4_000
-"""The spans that `in_batches` lets a caller hold in memory at a time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,36 +98,3 @@ def _metrics_query(start_ns: int, end_ns: int, environment: str) -> MetricsQuery
         first_minute=minutes.start,
         last_minute=minutes.stop - 1,
     )
-
-
-def within_budget(
-    trace_ids: Iterable[bytes], sizes: Mapping[bytes, TraceSize], max_spans: int
-) -> dict[bytes, TraceSize]:
-    """Return the first stored traces that fit into `max_spans`, skipping larger ones."""
-    chosen = {}
-    for key in trace_ids:
-        if key in sizes and sizes[key].span_count <= max_spans:
-            chosen[key] = sizes[key]
-            max_spans -= sizes[key].span_count
-    return chosen
-
-
-def in_batches(sizes: Mapping[bytes, TraceSize]) -> Iterator[list[bytes]]:
-    """Yield the traces in their order, with few spans at a time or as a single trace."""
-    batch: list[bytes] = []
-    span_count = 0
-    for key, size in sizes.items():
-        if batch and span_count + size.span_count > MEMORY.scaled(_BATCH_SPANS):
-            yield batch
-            batch, span_count = [], 0
-        batch.append(key)
-        span_count += size.span_count
-    if batch:
-        yield batch
-
-
-async def sample_traces(analysis: Analysis, trace_ids: Sequence[bytes]) -> list[Trace]:
-    """Load as many of the traces as `MAX_READ_SPANS` and memory allow, in their order."""
-    chosen = within_budget(trace_ids, await analysis.sizes(trace_ids), MAX_READ_SPANS)
-    traces = await fitting_sample(analysis, list(chosen))
-    return [traces[key] for key in chosen if key in traces]
