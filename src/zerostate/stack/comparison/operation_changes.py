@@ -1,5 +1,6 @@
 """Per-operation changes in latency, error ratio and call rate against a baseline."""
 
+import asyncio
 import math
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
@@ -7,21 +8,22 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeAlias
 
+import numpy as np
+
 from zerostate.stack.comparison.schemas import (
     CallMetrics,
     OperationChange,
     OperationChanges,
 )
 from zerostate.stack.selection.span_set import SpanSet
-from zerostate.stack.selection.unmarked_failures import unmarked_failures
 from zerostate.stack.store import Labels, Reader
 from zerostate.stack.store.capabilities.analysis import SpanRange
+from zerostate.stack.store.context.result_memory import TooManySpansError
 from zerostate.stack.store.evaluation.matching import all_of
 from zerostate.stack.store.evaluation.span_classes import SpanClasses
 from zerostate.stack.store.model.coverage import Coverage
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.model.service_identity import Service, display_names
-from zerostate.stack.store.queries.analysis import MAX_FAILED_TRACES
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import (
     Attribute,
@@ -37,6 +39,9 @@ from zerostate.stack.traceql.syntax import (
 )
 from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.statistics import is_increase
+from zerostate.trace_analysis.reading.columns.requests import RequestColumns
+from zerostate.trace_analysis.reading.columns.spans import Array, Spans
+from zerostate.trace_analysis.reading.requests import Outcome
 from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
 from zerostate.trace_analysis.reading.signs import Sign
 from zerostate.units import NS_PER_S
@@ -70,8 +75,6 @@ _HIDDEN: Final = (
 
 _MAX_CLASSIFIED_TRACES: Final = 1_000
 """Of more traces that may hide a failure, a sample of this size is read."""
-
-_CLASSIFICATION_TIMEOUT_S: Final = 5
 
 _MAX_IDS: Final = 1_000
 """The span ids in one query."""
@@ -189,24 +192,37 @@ async def _hidden_outcomes(
     if (condition := classes.condition(_HIDDEN)) is None:
         return [], [], False
     deciding = SpanRange(condition, spans.times[0], spans.times[1] - 1)
-    listed, is_cut = await reader.analysis.failed_traces(
-        deciding, MAX_FAILED_TRACES, _CLASSIFICATION_TIMEOUT_S
-    )
-    stride = math.ceil(len(listed) / _MAX_CLASSIFIED_TRACES) or 1
-    trace_ids = listed["trace_id"][::stride].to_pylist() if len(listed) else []
-    found = await unmarked_failures(reader, trace_ids, _CLASSIFICATION_TIMEOUT_S)
+    sample = await reader.analysis.sampled_traces(deciding, _MAX_CLASSIFIED_TRACES)
+    try:
+        traces = await reader.samples.of_traces(sample.trace_ids)
+    except TooManySpansError:
+        return [], [], True
+    failed, withdrawn = await asyncio.to_thread(_hidden_spans, traces)
 
-    async def count(ids: Sequence[tuple[bytes, bytes]]) -> _Counts:
+    async def count(at: Array) -> _Counts:
         counts = []
-        for first in range(0, len(ids), _MAX_IDS):
-            columns = zip(*ids[first : first + _MAX_IDS], strict=True)
-            traces, own = ("|".join(sorted(set(map(bytes.hex, e)))) for e in columns)
-            text = f'trace:id =~ "{traces}" && span:id =~ "{own}"'
-            counts += await _counts_where(reader, spans, condition_of(text))
-        return [(key, status, number * stride) for key, status, number in counts]
+        for first in range(0, len(at), _MAX_IDS):
+            condition = _ids_condition(traces, at[first : first + _MAX_IDS])
+            counts += await _counts_where(reader, spans, condition)
+        return [(key, status, round(n * sample.weight)) for key, status, n in counts]
 
-    is_estimate = is_cut or found.is_truncated or stride > 1
-    return await count(found.ids), await count(found.withdrawn_ids), is_estimate
+    return await count(failed), await count(withdrawn), not sample.is_complete
+
+
+def _hidden_spans(spans: Spans) -> tuple[Array, Array]:
+    """Return the rows that stand for failed requests without an error status, and for withdrawn ones."""
+    requests = RequestColumns(spans)
+    entries = np.flatnonzero(requests.is_entry & (requests.outcome == Outcome.FAILED))
+    failed = np.union1d(entries, requests.naming[entries])
+    withdrawn = np.flatnonzero(requests.is_entry & requests.is_withdrawn)
+    return failed[~spans.rows["has_error_status"][failed]], withdrawn
+
+
+def _ids_condition(spans: Spans, at: Array) -> Expression | None:
+    halves = spans.rows[["trace_high", "trace_low"]][at].tolist()
+    traces = "|".join(sorted({f"{high:016x}{low:016x}" for high, low in halves}))
+    own = "|".join(f"{each:016x}" for each in np.unique(spans.span_ids(at)).tolist())
+    return condition_of(f'trace:id =~ "{traces}" && span:id =~ "{own}"')
 
 
 def _split(labels: Labels) -> tuple[Operation, str]:

@@ -1,6 +1,7 @@
 """The findings of one stored trace, and those of a time range, ranked."""
 
 import asyncio
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, final
@@ -28,13 +29,14 @@ from zerostate.stack.findings.tally import (
 )
 from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.selection.fitting import LARGE_TRACES, fitting_sample
-from zerostate.stack.selection.trace_sample import (
+from zerostate.stack.selection.fitting import (
+    LARGE_TRACES,
     MAX_READ_SPANS,
-    Window,
+    fitting_sample,
     in_batches,
     within_budget,
 )
+from zerostate.stack.selection.window import Window
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import OperationMetrics, Reader, StoredSpan, Trace
 from zerostate.stack.store.aggregates.call_metrics import RECEIVERS
@@ -146,7 +148,7 @@ class FindingRanker:
             condition_of("kind != client"),
             condition_of(in_service) if service else None,
         )
-        sample = Sample([], is_complete=False)
+        sample = Sample([], math.inf)
         if stored is None:
             sample = await self._analysis.sampled_traces(spans, SAMPLED_TRACES)
         known, other_ids = set(sample.trace_ids), []

@@ -10,7 +10,7 @@ from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.derived import data
 from zerostate.stack.derived.request_counts import View
-from zerostate.stack.selection.trace_sample import Window
+from zerostate.stack.selection.window import Window
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS, MetricsQuery
 
 _MINUTE = T0_NS // MINUTE_NS
@@ -28,6 +28,7 @@ def test_busy_stack_estimates_requests_without_reading_spans(
     async def run():
         async with watched(Recording().serve("api GET /", range(9)).batch()) as stack:
             stack.analyses.data.is_scheduled, stack.clock.now_s = True, 110
+            await stack.analyses.data.feed.poll()
             samples, requests = stack.store.reader.samples, stack.analyses.requests
             samples.of_window = AsyncMock(wraps=samples.of_window)
 
