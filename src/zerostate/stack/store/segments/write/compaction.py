@@ -138,7 +138,7 @@ class Compactor:
 
         sums = self._rollups(segment.table)
         new = self._retry(write)
-        self.on_sealed(new, memtable.segments() if memtable._converted else [segment])
+        self.on_sealed(new, memtable.segments() if memtable.was_read else [segment])
         self._commit(new, [memtable], sums, logged=memtable.logged)
         self._unchecked_bytes += new.file_bytes
         if self._unchecked_bytes > self._bounds.max_bytes * MAX_EXCESS_RATIO:

@@ -263,6 +263,11 @@ class Memtable:
             parts, pa.concat_tables(tables, promote_options="default")
         )
 
+    @property
+    def was_read(self) -> bool:
+        """Whether `segments` has converted any records."""
+        return bool(self._converted)
+
     def segments(self) -> tuple[Segment, ...]:
         """Return the published spans as in-memory segments.
 
