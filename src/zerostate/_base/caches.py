@@ -72,9 +72,8 @@ class Cache(ABC):
     def shrink(self, max_bytes: int) -> None:
         """Evict entries until at most `max_bytes` remain. Must be thread-safe."""
 
-    def evict_idle(self) -> None:
-        """Evict what was not used since the last call; everything, if that is unknown."""
-        self.shrink(_SMALL_BYTES)
+    def evict_idle(self) -> None:  # noqa: B027  # optional
+        """Evict the entries that were not used since the last call, if they are known."""
 
 
 _caches: Final[set[ref[Cache]]] = set()
@@ -173,10 +172,6 @@ class _Memo(Cache):
                 self._clear()
                 self.used_bytes = 0
             self.used_bytes += added_bytes
-
-    @override
-    def evict_idle(self) -> None:
-        """Keep all entries, because the busy ones would be cleared too."""
 
 
 def memoise(
