@@ -31,6 +31,7 @@ from zerostate.stack.store.segments.read.fields import SegmentFields
 from zerostate.stack.store.segments.read.id_conditions import trace_id_in
 from zerostate.stack.store.segments.read.rollup_cache import RollupCache
 from zerostate.stack.store.segments.read.segment_cache import (
+    SegmentCache,
     matching_indices,
     segment_columns,
 )
@@ -61,6 +62,9 @@ class Stored(Protocol):
 
     @property
     def segments(self) -> tuple[Segment, ...]: ...
+
+    @property
+    def segment_cache(self) -> SegmentCache: ...
 
     @property
     def deadline_s(self) -> float: ...
@@ -218,14 +222,23 @@ class SegmentSpans:
         own, others = self._segments_of_traces
         selected = replace(self, segments=own, make_condition=lambda: self.condition)
         ids = [trace_id for (trace_id,) in selected.rows(_TRACE_IDS)]
-        segments = _with_traces((*own, *others), ids)
-        return spans_in((self._rows_of(ids, each) for each in segments), segments)
+        return self.read_traces(ids, _with_traces((*own, *others), ids))
 
-    def _rows_of(self, trace_ids: Sequence[bytes], segment: Segment) -> pa.Table:
+    def read_traces(
+        self, trace_ids: Sequence[bytes], segments: Sequence[Segment]
+    ) -> Spans:
+        tables = (self.columns_of(each, trace_ids) for each in segments)
+        rows = (each.take(matching_indices(each, trace_ids, None)) for each in tables)
+        return spans_in(rows, segments)
+
+    def columns_of(self, segment: Segment, trace_ids: Sequence[bytes] = ()) -> pa.Table:
+        """Return the columns that analyses read. With `trace_ids`, other traces may be missing."""
         check_deadline(self.stored.deadline_s)
-        names = read_columns(segment)
-        table = segment_columns(segment, self.stored.engine.files, names)
-        return table.take(matching_indices(table, trace_ids, None))
+        if trace_ids and segment.table is None:
+            prefetched = self.stored.segment_cache.trace_rows
+            table = prefetched.get(segment, trace_fingerprints(trace_ids))
+            segment = segment if table is None else replace(segment, table=table)
+        return segment_columns(segment, self.stored.engine.files, read_columns(segment))
 
     def complete_traces(self, columns: Columns) -> pa.Table:
         own, others = self._segments_of_traces

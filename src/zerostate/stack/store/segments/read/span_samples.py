@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Final, cast, final
+from typing import TYPE_CHECKING, Final, cast, final
 from weakref import ref
 
 import numpy as np
@@ -10,7 +10,6 @@ import pyarrow as pa
 from typing_extensions import override
 
 from zerostate.stack.server.memory_budget import MEMORY
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.capabilities.window_sample import (
     KEY_COLUMNS,
@@ -27,15 +26,13 @@ from zerostate.stack.store.queries.span_samples import (
     SqlSamples,
     joined,
 )
-from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
+from zerostate.stack.store.segments.format.segment import Segment
 from zerostate.stack.store.segments.read.converted_rows import converted_rows
 from zerostate.stack.store.segments.read.failed_spans import failed_traces_of
 from zerostate.stack.store.segments.read.minute_counts import MinuteCounts
 from zerostate.stack.store.segments.read.segment_cache import (
-    matching_indices,
     segment_columns,
 )
-from zerostate.stack.store.segments.read.segment_spans import SegmentSpans
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.store.segments.read.span_conversion import (
     read_columns,
@@ -46,9 +43,8 @@ from zerostate.stack.store.segments.write.segment_set import SegmentSet
 from zerostate.trace_analysis.reading.columns.spans import Spans
 from zerostate.trace_analysis.reading.signs import Sign
 
-_LIVE_NS: Final = 3 * MINUTE_NS
-_MAX_CACHED_BUCKETS: Final = BUCKETS // 8
-"""Every refresh reads the newest minutes again, so small samples of them are cached."""
+if TYPE_CHECKING:
+    from zerostate.stack.store.segments.read.segment_spans import SegmentSpans
 
 _MAX_CACHED_SPANS: Final = 360_000
 """The newest spans, whose keys and rows fit into the `PartialCache` at 110 bytes each."""
@@ -112,23 +108,22 @@ class SegmentSamples(SqlSamples):
     def read(
         self, selection: BackendSelection, times: tuple[int, int], buckets: int
     ) -> Spans:
-        def in_range(table: pa.Table) -> pa.Table:
+        def sampled(table: pa.Table) -> pa.Table:
             starts_ns = table["start_ns"].to_numpy()
-            return table.filter((starts_ns >= times[0]) & (starts_ns <= times[1]))
+            is_kept = id_columns(table["trace_id"], 16)[1] % BUCKETS < buckets
+            is_kept &= (starts_ns >= times[0]) & (starts_ns <= times[1])
+            return table.filter(is_kept)
 
-        tables = map(in_range, _tables(selection, buckets))
-        return spans_in(tables, _segments(selection).segments)
+        spans = cast("SegmentSpans", selection)
+        tables = (sampled(spans.columns_of(each)) for each in spans.segments)
+        return spans_in(tables, spans.segments)
 
     @override
     def read_traces(
         self, trace_ids: Sequence[bytes], snapshot: BackendSnapshot
     ) -> Spans:
-        selection = snapshot.from_memory().of_traces(trace_ids)
-        tables = (
-            table.take(matching_indices(table, trace_ids, None))
-            for table in _tables(selection, BUCKETS, trace_ids)
-        )
-        return spans_in(tables, _segments(selection).segments)
+        spans = cast("Snapshot", snapshot).from_memory().of_traces(trace_ids)
+        return spans.read_traces(trace_ids, spans.segments)
 
 
 def _of_window(
@@ -177,44 +172,3 @@ def _keys(stored: Snapshot, segment: Segment, *, is_cached: bool) -> pa.Table:
     if is_cached:
         stored.rollups.partials.put(key, [segment], keys, keys.nbytes)
     return keys
-
-
-def _segments(selection: BackendSelection) -> SegmentSpans:
-    return cast("SegmentSpans", selection)
-
-
-def _tables(
-    selection: BackendSelection, buckets: int, trace_ids: Sequence[bytes] = ()
-) -> Iterator[pa.Table]:
-    """Yield the columns that each segment has, for the traces in the first `buckets`.
-
-    Those in memory come as one table. With `trace_ids`, other traces may be missing.
-    """
-    stored, in_memory = cast("Snapshot", _segments(selection).stored), []
-    prefetched, traces = stored.segment_cache.trace_rows, trace_fingerprints(trace_ids)
-    live_ns = (
-        max((each.last_start_ns for each in stored.segments), default=0) - _LIVE_NS
-    )
-    for segment in _segments(selection).segments:
-        check_deadline(stored.deadline_s)
-        key = "sample", buckets, ref(segment)
-        if entry := stored.rollups.partials.get(key):
-            table = entry[1]
-        elif trace_ids and (rows := prefetched.get(segment, traces)) is not None:
-            present = set(rows.schema.names)
-            table = rows.select(
-                [name for name in read_columns(segment) if name in present]
-            )
-        else:
-            table = segment_columns(segment, stored.engine.files, read_columns(segment))
-            if buckets < BUCKETS:
-                own = id_columns(table["trace_id"], 16)[1] % BUCKETS
-                table = table.filter(own < buckets)
-            if buckets <= _MAX_CACHED_BUCKETS and segment.last_start_ns >= live_ns:
-                stored.rollups.partials.put(key, [segment], table, table.nbytes)
-        if segment.table is None:
-            yield table
-        else:
-            in_memory.append(table)
-    if in_memory:
-        yield pa.concat_tables(in_memory, promote_options="default")

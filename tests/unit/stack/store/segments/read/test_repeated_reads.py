@@ -18,7 +18,11 @@ from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.store import DurableStore, TraceQuery
 from zerostate.stack.store.capabilities.erasure import Deletion, KeySet
 from zerostate.stack.store.segments.engine import Engine
-from zerostate.stack.store.segments.read import segment_cache, span_samples, trace_rows
+from zerostate.stack.store.segments.read import (
+    segment_cache,
+    segment_spans,
+    trace_rows,
+)
 from zerostate.stack.traceql import parse
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Filter
@@ -70,11 +74,12 @@ def test_comparison_decodes_a_file_once(tmp_path, monkeypatch, spy):
                 expected = await comparer.compare(ALL_SPANS, FAILED, TIMES)
             decode = spy(trace_rows, "_decode")
             lookup = spy(Engine, "full_rows")
-            columns = spy(span_samples, "segment_columns")
+            columns = spy(segment_spans, "segment_columns")
 
             assert await comparer.compare(ALL_SPANS, FAILED, TIMES) == expected
             assert decode.call_count == 1
-            assert lookup.call_count == columns.call_count == 0
+            assert lookup.call_count == 0
+            assert {e.args[0].table is None for e in columns.mock_calls} == {False}
 
     asyncio.run(run())
 
