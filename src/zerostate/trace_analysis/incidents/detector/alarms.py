@@ -39,41 +39,41 @@ class Test(NamedTuple):
     Attributes:
         first_step: Only the steps from this one on can raise an alarm.
         is_timed: Whether the values are times, of which a few long ones may outweigh many.
+        is_pooled: Whether to skip times with a single series, which has its own test.
     """
 
     scale: Scale
     min_rise: float
     first_step: int
     is_timed: bool = False
+    is_pooled: bool = False
+
+
+def significant_tracks(tracks: Array, steps: Array, cells: Array, test: Test) -> Array:
+    """Return those of the sorted `tracks` whose `cells` may have `significant_windows`."""
+    table = _Histograms(tracks, steps, cells)
+    return np.unique(tracks[table.bounds[table.alarms(test)[0]]])
 
 
 def significant_windows(
-    tracks: Array, steps: Array, cells: Array, test: Test
+    steps: Array, cells: Array, test: Test
 ) -> Iterator[SignificantWindow]:
     """Yield each time window whose values differ significantly from those before it.
 
-    `cells` are histogram rows, sorted by `tracks` (which separates independent tests) and then
-    by `steps`. Among windows that end together, the most significant is first. A result never
-    depends on later steps, so new data cannot withdraw it.
+    `cells` are histogram rows, sorted by `steps`. Among windows that end together, the most
+    significant is first. A result never depends on later steps, so new data cannot withdraw it.
     """
     if not len(cells):
         return
-    table = _Histograms(tracks, steps, cells)
-    firsts, ends, columns = table.candidates(test)
-    now = table.shares(firsts, ends, columns)
-    before = table.shares(table.baselines[firsts], firsts, columns)
-    scores = weighted_evidence(now, before) + table.surprise(
-        firsts, columns, test.scale
-    )
-    is_alarm = (scores >= thresholds.MIN_EVIDENCE) & (now.hits >= MIN_AFFECTED)
-    order, shares = np.lexsort((-scores.round(6), ends)), now.share
+    table = _Histograms(np.zeros_like(steps), steps, cells)
+    firsts, ends, columns, scores = table.alarms(test)
     seen = set()
-    for at in order[is_alarm[order]].tolist():
+    for at in np.lexsort((-scores.round(6), ends)):
         first, end, column = firsts[at], ends[at], columns[at]
         if (first, end) in seen:
             continue
         seen.add((first, end))
-        if not table.has_bursts(first, column, shares[at]):
+        if not table.has_bursts(first, end, column):
             window = slice(table.bounds[first], table.bounds[end])
             baseline = slice(table.bounds[table.baselines[first]], window.start)
             # The lowest abnormal level that the window has, whatever other steps have.
@@ -94,7 +94,7 @@ class _Histograms:
     def __init__(self, tracks: Array, steps: Array, cells: Array) -> None:
         is_first = np.diff(steps, prepend=-1) | np.diff(tracks, prepend=-1) != 0
         self.bounds = np.append(np.flatnonzero(is_first), len(steps))
-        self._steps = steps[is_first]
+        self._steps, self._series = steps[is_first], cells["series"]
         # With the tracks laid far apart on one time axis, no search leaves its track.
         distance = np.ptp(self._steps) + 2 * thresholds.LOOKBACK_STEPS
         self._axis = self._steps + tracks[is_first] * distance
@@ -118,9 +118,9 @@ class _Histograms:
         tails = sums[:, ::-1].cumsum(1)[:, ::-1]
         return np.vstack([np.zeros(width), tails.cumsum(0)])
 
-    def _windows(self, first_step: int) -> tuple[Array, Array]:
+    def _windows(self, test: Test) -> tuple[Array, Array]:
         """Return the first and last table rows of each time window with enough earlier data to test it."""
-        rows = np.flatnonzero(self._steps >= first_step)
+        rows = np.flatnonzero(self._steps >= test.first_step)
         lasts = np.repeat(rows, len(thresholds.WINDOW_STEPS))
         firsts = lasts + 1 - np.tile(thresholds.WINDOW_STEPS, len(rows))
         firsts, lasts = firsts[firsts >= 0], lasts[firsts >= 0]
@@ -130,7 +130,20 @@ class _Histograms:
             & (axis[firsts] - axis[starts] >= thresholds.MIN_BASELINE_STEPS)
             & (counts[firsts] - counts[starts] >= thresholds.MIN_BASELINE)
         )
+        if test.is_pooled:
+            runs = np.cumsum(np.diff(self._series, prepend=0) != 0)
+            is_tested &= runs[self.bounds[starts]] < runs[self.bounds[lasts + 1] - 1]
         return firsts[is_tested], lasts[is_tested]
+
+    def alarms(self, test: Test) -> tuple[Array, Array, Array, Array]:
+        """Return the `candidates` that have enough evidence, and that evidence."""
+        firsts, ends, columns = self.candidates(test)
+        now = self.shares(firsts, ends, columns)
+        before = self.shares(self.baselines[firsts], firsts, columns)
+        scores = weighted_evidence(now, before)
+        scores += self.surprise(firsts, columns, test.scale)
+        at = (scores >= thresholds.MIN_EVIDENCE) & (now.hits >= MIN_AFFECTED)
+        return firsts[at], ends[at], columns[at], scores[at]
 
     def candidates(self, test: Test) -> tuple[Array, Array, Array]:
         """Return the time windows in which the share of high values rose enough to be tested.
@@ -139,7 +152,7 @@ class _Histograms:
         high.
         """
         values, weights = test.scale.value(self.levels), self._weights
-        firsts, lasts = self._windows(test.first_step)
+        firsts, lasts = self._windows(test)
         # In a round, windows start in only a few of the rows.
         starts, start_of = np.unique(firsts, return_inverse=True)
         usual = weights[starts] - weights[self.baselines[starts]]
@@ -189,23 +202,25 @@ class _Histograms:
         a heavy tail.
         """
         values = scale.value(self.levels)
-        is_reached = self._counts[firsts] > self._counts[self.baselines[firsts]]
-        largest = np.maximum(values[is_reached.sum(1) - 1], scale.margin)
+        starts, start_of = np.unique(firsts, return_inverse=True)
+        is_reached = self._counts[starts] > self._counts[self.baselines[starts]]
+        largest = np.maximum(values[is_reached.sum(1) - 1], scale.margin)[start_of]
         excess = np.log(values[columns] / largest / scale.ratio)
         return np.asarray(MIN_AFFECTED * np.maximum(excess, 0))
 
-    def has_bursts(self, first: int, column: int, share: float) -> bool:
+    def has_bursts(self, first: int, end: int, column: int) -> bool:
         """Return whether bursts of high values had already occurred repeatedly before a window.
 
         A new burst is then normal, as with garbage collections. Values are high from the bucket
         `column` up.
         """
+        window = self._weights[end] - self._weights[first]
         counts, weights = (
             np.diff(totals[self.baselines[first] : first + 1], axis=0)
             for totals in (self._counts, self._weights)
         )
         is_burst = (counts[:, column] >= MIN_AFFECTED) & (
-            weights[:, column] >= weights[:, 0] * share / 2
+            weights[:, column] >= weights[:, 0] * (window[column] / window[0]) / 2
         )
         starts = np.diff(is_burst, prepend=False) & is_burst
         return bool(np.count_nonzero(starts) >= MIN_AFFECTED)

@@ -6,6 +6,7 @@ from functools import cached_property
 
 from zerostate.trace_analysis.incidents.detector.records import Change, History
 from zerostate.trace_analysis.incidents.detector.traffic import Traffic
+from zerostate.trace_analysis.incidents.measure.charges import Series
 from zerostate.trace_analysis.incidents.measure.summaries import Summary
 from zerostate.trace_analysis.incidents.shared.isolation import Problems
 from zerostate.trace_analysis.incidents.shared.thresholds import LOOKBACK_STEPS
@@ -42,6 +43,10 @@ class StepBatch:
         """The histograms of these steps, and of the earlier ones with which they are compared."""
         summary = self.history.summary(self.step_s, self.first_s, self.until_s)
         return summary.since(self.first_s, self.until_s)
+
+    @cached_property
+    def codes(self) -> dict[Series, int]:
+        return {each: code for code, each in enumerate(self.summary.series)}
 
     @cached_property
     def traffic(self) -> Traffic:

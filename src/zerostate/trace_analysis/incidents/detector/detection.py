@@ -8,7 +8,7 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from typing import Final, NamedTuple, final
+from typing import Final, final
 
 import numpy as np
 
@@ -16,6 +16,7 @@ from zerostate.trace_analysis.incidents.detector import silences, traffic_loss
 from zerostate.trace_analysis.incidents.detector.alarms import (
     SignificantWindow,
     Test,
+    significant_tracks,
     significant_windows,
 )
 from zerostate.trace_analysis.incidents.detector.batch import StepBatch
@@ -101,11 +102,6 @@ def advance(changes: Sequence[Change], batch: StepBatch) -> list[Change]:
     return past + recent
 
 
-class _TrackCells(NamedTuple):
-    track: Track
-    cells: Array
-
-
 @final
 class _Detector:
     """The detection of one kind of problem, such as slowness or failures, in a batch of time steps."""
@@ -156,18 +152,18 @@ class _Detector:
         return cells.compress(~is_covered)
 
     def _comparable(self, cells: Array, track: Track) -> Array:
-        """Drop the histogram rows that cannot be compared, such as those from an older version."""
+        """Drop the histogram rows that cannot be compared, such as obsolete or untimed ones."""
         if self._obsolete_steps:
             cells = cells[~np.isin(self._steps(cells), self._obsolete_steps)]
-        return _known(cells, track)
+        is_slow = track.effect is Effect.SLOW
+        return cells.compress(cells["is_timed"] > 0) if is_slow else cells
 
     def _test(self, track: Track, since_s: float) -> Test:
         step_s = self._batch.step_s
         scale = scale_of(track.series.signal, track.effect, step_s)
-        is_timed = (
-            track.effect is Effect.SLOW and step_s in thresholds.RESOLUTIONS_S[:2]
-        )
-        return Test(scale, min_rise(track, step_s), int(since_s // step_s), is_timed)
+        is_timed = track.effect is Effect.SLOW and step_s <= thresholds.RESOLUTIONS_S[1]
+        rise, first_step = min_rise(track, step_s), int(since_s // step_s)
+        return Test(scale, rise, first_step, is_timed, track.is_pooled)
 
     def _steps(self, cells: Array) -> Array:
         return np.asarray(cells["start_s"] // self._batch.step_s, np.int64)
@@ -182,42 +178,31 @@ class _Detector:
             by_test[self._test(track, self._batch.since_s)].append(track)
         for test, own in by_test.items():
             for chunk in self._chunks(own):
-                yield from self._significant_in(chunk, test)
+                cells, tested = concatenate(list(chunk.values())), list(chunk)
+                owners = np.repeat(np.arange(len(chunk)), [*map(len, chunk.values())])
+                found = significant_tracks(owners, self._steps(cells), cells, test)
+                yield from (tested[at] for at in found)
 
-    def _chunks(self, tracks: Sequence[Track]) -> Iterator[list[_TrackCells]]:
+    def _chunks(self, tracks: Sequence[Track]) -> Iterator[dict[Track, Array]]:
         """Yield tracks with their histogram rows, in chunks of about `_CHUNK_CELLS` rows."""
-        chunk, size = [], 0
+        chunk, size = {}, 0
         for track in tracks:
-            cells = self._comparable(self._cells(track), track)
-            chunk.append(_TrackCells(track, cells))
-            size += len(cells)
+            chunk[track] = self._comparable(self._cells(track), track)
+            size += len(chunk[track])
             if size >= _CHUNK_CELLS:
                 yield chunk
-                chunk, size = [], 0
-        if chunk:
+                chunk, size = {}, 0
+        if size:
             yield chunk
 
-    def _significant_in(self, chunk: Sequence[_TrackCells], test: Test) -> list[Track]:
-        """Test several tracks at once, and return those that have a significant window."""
-        cells = concatenate([each.cells for each in chunk])
-        owners = np.repeat(np.arange(len(chunk)), [len(each.cells) for each in chunk])
-        found = significant_windows(owners, self._steps(cells), cells, test)
-        significant = {owners[each.window.start] for each in found}
-        return [chunk[at].track for at in significant]
-
-    def _nested(self, outer: Sequence[Change], known: Sequence[Change]) -> list[Change]:
+    def _nested(self, outer: Sequence[Change], known: list[Change]) -> list[Change]:
         """Detect a severe slowdown that begins while a milder one is still going on.
 
         The milder one is compared with the time before it, so it would absorb any later fault.
         """
-        last = outer[-1] if outer else None
-        if (
-            not last
-            or last.track.effect is not Effect.SLOW
-            or last.track.series.signal is Signal.QUEUE
-        ):
-            return list(known)
-        return self._scan(last.track, list(known), outer)
+        if not outer or (track := outer[0].track).series.signal is Signal.QUEUE:
+            return known
+        return self._scan(track, known, outer) if track.effect is Effect.SLOW else known
 
     def _scan(
         self, track: Track, changes: list[Change], outer: Sequence[Change] = ()
@@ -245,13 +230,11 @@ class _Detector:
     def _next_nested(
         self, cells: Array, last: Change | None, outer: Sequence[Change]
     ) -> Change | None:
+        starts_s = cells["start_s"]
         for each in outer:
-            first_s = each.start_s
-            is_inside = (cells["start_s"] >= first_s) & (
-                cells["start_s"] < each.closed_s
-            )
+            is_inside = (starts_s >= each.start_s) & (starts_s < each.closed_s)
             if each.closed_s > self._batch.since_s and is_inside.any():
-                earlier = last if last and last.start_s >= first_s else None
+                earlier = last if last and last.start_s >= each.start_s else None
                 if new := self._next(
                     each.track, cells[is_inside], earlier, is_nested=True
                 ):
@@ -286,9 +269,7 @@ class _Detector:
             test = test._replace(
                 scale=test.scale._replace(ratio=thresholds.LASTING_SLOWDOWN_RATIO)
             )
-        for significant in significant_windows(
-            np.zeros(len(cells), np.int64), steps, cells, test
-        ):
+        for significant in significant_windows(steps, cells, test):
             window, baseline = cells[significant.window], cells[significant.baseline]
             if failure and failure.window["start_s"][-1] <= window["start_s"][-1]:
                 break
@@ -326,7 +307,7 @@ class _Detector:
         if any(first_step < each <= step for each in self._obsolete_steps):
             return cells[is_later], steps[is_later]
         frozen = np.frombuffer(last.baseline, CELL).copy()
-        codes = {each: code for code, each in enumerate(self._series)}
+        codes = self._batch.codes
         owners = np.array([*(codes.get(each, -1) for each, _ in last.limits), -1])
         frozen["series"] = owners[frozen["series"]]
         frozen["start_s"] = (step + 1) * last.step_s - last.baseline_s
@@ -379,21 +360,10 @@ class _Detector:
                 limits[code] = IGNORED
         level = IGNORED if is_slow else significant.level
         is_abnormal, is_known = abnormal_of(window, level, limits)
-        hits = window["weight"][is_abnormal].sum()
-        is_mixture = (
-            hits < window["weight"][window["level"] >= significant.level].sum() / 2
-        )
-        is_single = len(np.union1d(window["series"], baseline["series"])) == 1
-        return (
-            None if is_mixture or is_single or not is_known.any() else (level, limits)
-        )
-
-
-def _known(cells: Array, track: Track) -> Array:
-    """Drop histogram rows without a duration, such as unconsumed messages, if latency is tested."""
-    return (
-        cells.compress(cells["is_timed"] > 0) if track.effect is Effect.SLOW else cells
-    )
+        weights = window["weight"]
+        hits = weights[is_abnormal].sum()
+        is_mixture = hits < weights[window["level"] >= significant.level].sum() / 2
+        return None if is_mixture or not is_known.any() else (level, limits)
 
 
 def _checks_by_peer(

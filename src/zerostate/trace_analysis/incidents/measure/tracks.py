@@ -63,10 +63,6 @@ class Track(NamedTuple):
     is_pooled: bool = False
     symptom: str = ""
 
-    def covers(self, series: Series) -> bool:
-        """Return whether the measurements of `series` are among those that this track tests."""
-        return self in tracks_of(series, self.effect)
-
 
 _SUBSYSTEMS: Final = (Signal.OWN, Signal.TRANSIT, Signal.CALL, Signal.CONNECTION)
 

@@ -19,10 +19,12 @@ def _timed(times_s, values):
     return cells
 
 
-def _alarms(cells, test=_SLOW, tracks=None):
-    tracks = np.zeros(len(cells), np.int64) if tracks is None else tracks
-    steps = (cells["start_s"] // 10).astype(np.int64)
-    return list(subject.significant_windows(tracks, steps, cells, test))
+def _steps(cells):
+    return (cells["start_s"] // 10).astype(np.int64)
+
+
+def _alarms(cells, test=_SLOW):
+    return list(subject.significant_windows(_steps(cells), cells, test))
 
 
 def _alarm_steps(steps, test=_FAILING):
@@ -50,12 +52,25 @@ def test_tracks_have_the_same_alarms_together_and_alone(seed):
         values[start:end] *= rng.choice([1, 2, 4, 20])
         parts.append(_timed(np.sort(rng.uniform(0, length_s, count)), values))
     tracks = np.repeat(np.arange(len(parts)), [len(each) for each in parts])
+    joined = np.concatenate(parts)
 
-    found = _alarms(np.concatenate(parts), tracks=tracks)
+    found = subject.significant_tracks(tracks, _steps(joined), joined, _SLOW)
 
     changed = {track for track, cells in enumerate(parts) if _alarms(cells)}
-    assert {tracks[each.window.start] for each in found} == changed
+    assert set(found) == changed
     assert 10 < len(changed) < 100
+
+
+def test_pool_is_tested_only_once_it_has_a_second_series():
+    cells = _timed(np.arange(250), [0.01] * 200 + [1] * 50)
+    cells["series"][235] = 1
+
+    alone, pooled = (
+        {each.window.stop for each in _alarms(cells, _SLOW._replace(is_pooled=is_pool))}
+        for is_pool in (False, True)
+    )
+
+    assert (alone, pooled) == ({210, 220, 230, 240, 250}, {240, 250})
 
 
 def test_heavy_tails_raise_no_alarm_in_a_day():
