@@ -24,7 +24,7 @@ from zerostate.trace_analysis.incidents.detector.recovery import (
 from zerostate.trace_analysis.incidents.detector.replacements import replacement_s
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.scales import MAX_LEVEL, Scale
-from zerostate.trace_analysis.incidents.measure.statistics import quantile
+from zerostate.trace_analysis.incidents.measure.statistics import medians, quantile
 from zerostate.trace_analysis.incidents.measure.summaries import (
     CELL,
     Flag,
@@ -157,9 +157,7 @@ def open_change(
     usual = cells[is_before]
     baseline_s = float(last_starts_s(usual).max() - usual["start_s"].min())
     baseline_s = max(min(baseline_s, thresholds.BASELINE_STEPS * step_s), step_s)
-    hits = cells[is_abnormal & (cells["start_s"] >= start_s)]
     alarm_s = alarm.step_start_s
-    seen_s = float(last_starts_s(window).max())
     named = sorted(exceptions, key=series.__getitem__)
     is_certain = share >= thresholds.CERTAIN_SHARE
     change = Change(
@@ -167,7 +165,7 @@ def open_change(
         step_s=step_s,
         start_s=start_s,
         alarm_s=alarm_s,
-        checkpoints=(Progress(alarm_s + step_s, 0, 0, seen_s),),
+        checkpoints=(),
         usual_gap_s=baseline_s / int(usual["count"].sum()),
         level=level,
         limits=tuple((series[code], exceptions[code]) for code in named),
@@ -183,7 +181,10 @@ def open_change(
         share=float(share),
     )
     is_healthy = is_known & ~is_abnormal & _can_show_health(change, cells)
-    first = _with_hits(change.progress, hits, cells[is_healthy], start_s)
+    is_abnormal &= cells["start_s"] >= start_s
+    ends_s = np.full(len(cells), alarm_s + step_s)
+    [first] = _by_step(cells, ends_s, is_abnormal, is_healthy, start_s)
+    first = first._replace(seen_s=float(last_starts_s(window).max()))
     return replace(change, checkpoints=(first,))
 
 
@@ -209,36 +210,52 @@ def _frozen(cells: Array, named: list[int]) -> bytes:
     return merge_cells(cells, 1).tobytes()
 
 
-def _weight_after(cells: Array, at_s: float) -> float:
-    """Return the weight of the observations after `at_s`, taking those of a row to be evenly spaced."""
-    last_s = last_starts_s(cells)
-    lengths_s = np.maximum(last_s - cells["start_s"], _MIN_LENGTH_S)
-    # A replay must get the same sum, although its rows may have another order.
-    return math.fsum(cells["weight"] * np.clip((last_s - at_s) / lengths_s, 0, 1))
+def _by_step(
+    cells: Array, ends_s: Array, is_abnormal: Array, is_healthy: Array, start_s: float
+) -> list[Progress]:
+    """Return the progress that each step alone makes in a change that started at `start_s`.
 
-
-def _with_hits(
-    progress: Progress, hits: Array, normal: Array, start_s: float
-) -> Progress:
-    """Extend a change that started at `start_s` to new abnormal observations.
-
-    The `normal` observations of the same time are counted as before or after the last of them.
+    `ends_s` has the end of each row's step. The steps are computed at once, because each
+    round follows every open change from its last checkpoint.
     """
-    weights, last_s = hits["weight"].astype(float), last_starts_s(hits)
-    later_normal = _weight_after(normal, last_s.max())
-    added_normal = _weight_after(normal, start_s) - later_normal
-    is_timed = (hits["is_timed"] > 0) & (hits["level"] < MAX_LEVEL)
-    return progress._replace(
-        last_s=float(last_s.max()),
-        end_s=max(progress.end_s, float((last_s + hits["time_s"]).max())),
-        weight=progress.weight + progress.later_weight + float(weights.sum()),
-        later_weight=0,
-        normal_weight=progress.normal_weight
-        + progress.later_normal_weight
-        + added_normal,
-        later_normal_weight=later_normal,
-        recent_s=quantile(hits["time_s"][is_timed], weights[is_timed])
-        or progress.recent_s,
+    if not len(cells):
+        return []
+    at_s, firsts, steps = np.unique(ends_s, return_index=True, return_inverse=True)
+    lasts_s, times_s = last_starts_s(cells), cells["time_s"]
+    lengths_s = np.maximum(lasts_s - cells["start_s"], _MIN_LENGTH_S)
+    hits, normal = (cells["weight"] * mask for mask in (is_abnormal, is_healthy))
+
+    def normal_after(since_s: Array | float) -> Array:
+        # The observations of a row are taken to be evenly spaced.
+        weights = normal * np.clip((lasts_s - since_s) / lengths_s, 0, 1)
+        # A replay must get the same sum, although its rows may have another order.
+        return np.array([math.fsum(each) for each in np.split(weights, firsts[1:])])
+
+    last_s = np.maximum.reduceat(lasts_s * is_abnormal, firsts)
+    later_normal = normal_after(last_s[steps])
+    is_timed = (cells["is_timed"] > 0) & (cells["level"] < MAX_LEVEL)
+    columns = {
+        "at_s": at_s,
+        "last_s": last_s,
+        "end_s": np.maximum.reduceat((lasts_s + times_s) * is_abnormal, firsts),
+        "seen_s": np.maximum.reduceat(lasts_s, firsts),
+        "weight": np.bincount(steps, hits),
+        "recent_s": medians(steps, times_s, hits * is_timed),
+        "normal_weight": normal_after(start_s) - later_normal,
+        "later_normal_weight": later_normal,
+    }
+    rows = np.column_stack(list(columns.values())).tolist()
+    return [Progress(**dict(zip(columns, row, strict=True))) for row in rows]
+
+
+def _with_hits(progress: Progress, step: Progress) -> Progress:
+    """Extend a change to the last abnormal observation of a later step."""
+    normal_weight = progress.normal_weight + progress.later_normal_weight
+    return step._replace(
+        end_s=max(progress.end_s, step.end_s),
+        weight=progress.weight + progress.later_weight + step.weight,
+        normal_weight=normal_weight + step.normal_weight,
+        recent_s=step.recent_s or progress.recent_s,
     )
 
 
@@ -267,61 +284,48 @@ def follow(change: Change, cells: Array, batch: StepBatch) -> list[Change]:
     )
     adopted_s = change.start_s + thresholds.ADOPTION_S if is_slowdown else math.inf
     cells = cells[(cells["start_s"] >= progress.at_s) & (cells["start_s"] < closing_s)]
-    series = batch.summary.series
-    codes = {each: code for code, each in enumerate(series)} if change.limits else {}
+    codes = batch.codes
     limits = {codes[each]: limit for each, limit in change.limits if each in codes}
     is_abnormal, is_known = abnormal_of(cells, change.level, limits)
     cells, is_abnormal = cells[is_known], is_abnormal[is_known]
-    steps, firsts, groups = np.unique(
-        cells["start_s"] // step_s, return_index=True, return_inverse=True
-    )
-    bounds = np.append(firsts, len(cells)).tolist()
     is_healthy = ~is_abnormal & _can_show_health(change, cells)
-    hits, others = (
-        np.bincount(groups, cells["weight"] * mask).tolist()
-        for mask in (is_abnormal, is_healthy)
-    )
+    ends_s = (cells["start_s"] // step_s + 1) * step_s
+    groups = np.unique(ends_s, return_inverse=True)[1]
+    others = np.bincount(groups, cells["weight"] * is_healthy).tolist()
     gains = np.bincount(groups, _worsening(change, cells, is_abnormal)).tolist()
-    seen_s = (
-        np.maximum.reduceat(last_starts_s(cells), firsts).tolist() if len(cells) else []
-    )
+    steps = _by_step(cells, ends_s, is_abnormal, is_healthy, change.start_s)
     later: list[Progress] = []
     odds = current_odds(change, progress)
-    for at, step in enumerate(steps.tolist()):
-        own = slice(bounds[at], bounds[at + 1])
+    for at, step in enumerate(steps):
         worsening = max(0, progress.worsening + gains[at])
-        if hits[at] and worsening >= thresholds.MIN_EVIDENCE:
-            ended = progress._replace(at_s=(step + 1) * step_s, status=Status.RECOVERED)
-            return [
-                change.continued([*later, ended]),
-                _successor(change, cells[own], is_abnormal[own]),
-            ]
+        if step.weight and worsening >= thresholds.MIN_EVIDENCE:
+            ended = progress._replace(at_s=step.at_s, status=Status.RECOVERED)
+            is_own = groups == at
+            successor = _successor(change, cells[is_own], is_abnormal[is_own])
+            return [change.continued([*later, ended]), successor]
         # Within a step, the abnormal cells are taken to precede the normal ones.
-        recovery = max(0, progress.recovery - hits[at] * odds[0])
-        if hits[at] and not recovery:
-            abnormal, normal = cells[own][is_abnormal[own]], cells[own][is_healthy[own]]
-            progress = _with_hits(progress, abnormal, normal, change.start_s)
+        recovery = max(0, progress.recovery - step.weight * odds[0])
+        if step.weight and not recovery:
+            progress = _with_hits(progress, step)
             odds = current_odds(change, progress)
         else:
             progress = progress._replace(
-                later_weight=progress.later_weight + hits[at],
+                at_s=step.at_s,
+                seen_s=step.seen_s,
+                later_weight=progress.later_weight + step.weight,
                 later_normal_weight=progress.later_normal_weight + others[at],
             )
-        progress = progress._replace(recovery=recovery - others[at] * odds[1])
+        recovery -= others[at] * odds[1]
+        progress = progress._replace(recovery=recovery, worsening=worsening)
         # Other requests prove no recovery while abnormal ones are still waiting.
         busy_s = progress.end_s if is_slowdown else progress.last_s
-        is_quiet = seen_s[at] - busy_s > max(thresholds.QUIET_S, step_s)
-        status = Status.ADOPTED if progress.last_s >= adopted_s else Status.ONGOING
+        is_quiet = step.seen_s - busy_s > max(thresholds.QUIET_S, step_s)
         if is_quiet and has_recovered(change, progress):
-            status = Status.RECOVERED
-        progress = progress._replace(
-            at_s=(step + 1) * step_s,
-            seen_s=seen_s[at],
-            status=status,
-            worsening=worsening,
-        )
+            progress = progress._replace(status=Status.RECOVERED)
+        elif progress.last_s >= adopted_s:
+            progress = progress._replace(status=Status.ADOPTED)
         later.append(progress)
-        if status is not Status.ONGOING:
+        if progress.status is not Status.ONGOING:
             return [change.continued(later)]
     if closing_s <= batch.until_s:
         later.append(progress._replace(at_s=closing_s, status=closing_status))
@@ -361,15 +365,14 @@ def _successor(change: Change, cells: Array, is_abnormal: Array) -> Change:
     It starts at the first of these failures, and is compared with the same healthy time as
     `change`. It also keeps the odds, because the occasional failures may outlast the others.
     """
-    hits, step_s = cells[is_abnormal], change.step_s
-    alarm_s = float(cells["start_s"][0] // step_s * step_s)
-    first = Progress(alarm_s + step_s, 0, 0, float(last_starts_s(cells).max()))
-    start_s = float(hits["start_s"][0])
+    start_s = float(cells["start_s"][is_abnormal][0])
+    alarm_s = start_s // change.step_s * change.step_s
+    ends_s = np.full(len(cells), alarm_s + change.step_s)
     return replace(
         change,
         start_s=start_s,
         alarm_s=alarm_s,
-        checkpoints=(_with_hits(first, hits, cells[~is_abnormal], start_s),),
+        checkpoints=tuple(_by_step(cells, ends_s, is_abnormal, ~is_abnormal, start_s)),
         share=1,
         updates_share=False,
     )

@@ -93,6 +93,14 @@ def quantile(values: Array, weights: Array, share: float = 0.5) -> float:
     return float(values[order[min(at, len(order) - 1)]])
 
 
+def medians(groups: Array, values: Array, weights: Array) -> Array:
+    """Return the median `quantile` of each group from 0 up, or 0 if it has no weight."""
+    order, sums = np.lexsort((values, groups)), np.bincount(groups, weights)
+    totals = np.cumsum(weights[order], dtype=float)
+    at = np.searchsorted(totals, sums.cumsum() - sums / 2, "right")
+    return np.where(sums > 0, values[order].take(at, mode="clip"), 0)
+
+
 def regression(xs: Array, ys: Array) -> tuple[float, float]:
     """Return the slope and the correlation coefficient."""
     covariance = float(np.mean((xs - xs.mean()) * (ys - ys.mean())))

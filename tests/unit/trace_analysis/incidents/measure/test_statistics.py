@@ -11,6 +11,7 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
     evidence,
     is_increase,
     median,
+    medians,
     quantile,
     rate_evidence,
     weighted_evidence,
@@ -83,3 +84,15 @@ def test_quantile_follows_the_weights():
 )
 def test_increase_needs_both_the_ratio_and_the_margin(value, usual, expected):
     assert is_increase(value, usual, Scale(margin=10, ratio=2)) is expected
+
+
+def test_medians_equal_the_quantile_of_each_group():
+    rng = np.random.default_rng(1)
+    groups, values = rng.integers(0, 100, 400), rng.random(400)
+    weights = rng.integers(0, 3, 400).astype(float)
+    masks = ((groups == each) & (weights > 0) for each in range(groups.max() + 1))
+
+    expected = [quantile(values[each], weights[each]) for each in masks]
+
+    assert medians(groups, values, weights).tolist() == expected
+    assert 0 in expected
