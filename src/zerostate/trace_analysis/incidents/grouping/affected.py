@@ -186,12 +186,10 @@ class ImpactCounter:
     def _abnormal_requests(self, fault: Fault) -> Array:
         """Return the keys of the requests that a fault slowed or failed, or whose message it delayed."""
         receipts = self._timeline.rows.take(self._timeline.of_signal(Signal.RECEIPT))
-        keys = [receipts["request"][:0]]
+        keys, messages = list[Array](), [receipts["span"][:0]]
         for each in fault.symptoms:
             if each.series.signal is Signal.QUEUE:
-                keys.append(
-                    receipts["request"][np.isin(receipts["span"], each.rows["span"])]
-                )
+                messages.append(each.rows["span"])
             elif (
                 each.effect is Effect.SLOW
                 and each.series.signal is Signal.OWN
@@ -203,6 +201,8 @@ class ImpactCounter:
                 )
             elif each.effect is not Effect.SILENT:
                 keys.append(each.rows["request"])
+        is_delayed = np.isin(receipts["span"], np.concatenate(messages))
+        keys.append(receipts["request"][is_delayed])
         # A call that a retry has repaired is no symptom, but its request did suffer.
         calls = self._timeline.rows[self._timeline.rows["has_error"]]
         failing = [e.code for e in fault.symptoms if e.effect is Effect.FAILING]

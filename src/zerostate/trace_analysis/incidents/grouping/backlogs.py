@@ -12,7 +12,7 @@ The blame depends on what the workers did:
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -66,6 +66,13 @@ class Occupation(NamedTuple):
     is_sampled: bool
 
 
+@dataclass
+class _Backlog:
+    groups: list[FaultGroup] = field(default_factory=list)
+    workers: set[str] = field(default_factory=set)
+    end_s: float = 0
+
+
 def workers_of(timeline: Timeline, backlog: Loss) -> list[str]:
     return sorted({name for e in backlog.symptoms for name in consumers(timeline, e)})
 
@@ -87,27 +94,27 @@ def _jobs(timeline: Timeline, backlog: Loss) -> Array:
 
 def join_backlogs(timeline: Timeline, groups: Sequence[FaultGroup]) -> list[FaultGroup]:
     """Merge the backlogs that the same workers have in several queues at once."""
-    joined = [each for each in groups if not each.is_backlog]
-    backlogs: list[FaultGroup] = []
+    backlogs: list[_Backlog] = []
     for new in sorted((e for e in groups if e.is_backlog), key=lambda e: e.start_s):
-        for at, known in enumerate(backlogs):
-            if _share_workers(timeline, known, new):
-                backlogs[at] = FaultGroup(
-                    known.suspects + new.suspects, known.periods | new.periods
-                )
+        workers = set(workers_of(timeline, new.loss))
+        for known in backlogs:
+            if _share_workers(new, workers, known.workers, known.end_s):
                 break
         else:
-            backlogs.append(new)
-    return joined + backlogs
+            backlogs.append(known := _Backlog())
+        known.groups.append(new)
+        known.workers |= workers
+        known.end_s = max(known.end_s, new.end_s)
+    joined = (FaultGroup.join(each.groups) for each in backlogs)
+    return [*(each for each in groups if not each.is_backlog), *joined]
 
 
 @rule
-def _share_workers(timeline: Timeline, first: FaultGroup, second: FaultGroup) -> bool:
-    """Return whether two backlogs overlap in time, and wait for the same service."""
-    workers = set(workers_of(timeline, first.loss))
-    return second.start_s <= first.end_s and not workers.isdisjoint(
-        workers_of(timeline, second.loss)
-    )
+def _share_workers(
+    new: FaultGroup, workers: set[str], others: set[str], end_s: float
+) -> bool:
+    """Return whether a backlog begins before that of `others` ends, and waits for one of them."""
+    return new.start_s <= end_s and not workers.isdisjoint(others)
 
 
 def with_blamed_workers(timeline: Timeline, group: FaultGroup) -> FaultGroup:

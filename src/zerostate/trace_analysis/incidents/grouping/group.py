@@ -3,7 +3,7 @@
 from collections import defaultdict
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Final
+from typing import Final, Self
 
 from zerostate.trace_analysis.incidents.grouping.periods import recovery_s
 from zerostate.trace_analysis.incidents.impact.losses import Loss
@@ -43,6 +43,11 @@ class FaultGroup:
 
     def __post_init__(self) -> None:
         self.suspects.sort(key=lambda each: (each.symptom.start_s, each.symptom.code))
+
+    @classmethod
+    def join(cls, groups: list[Self]) -> Self:
+        suspects = [suspect for each in groups for suspect in each.suspects]
+        return cls(suspects, {period for each in groups for period in each.periods})
 
     @property
     def server(self) -> str:

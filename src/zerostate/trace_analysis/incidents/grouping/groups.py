@@ -113,9 +113,7 @@ def _by_cause(
         groups = by_server[new.server]
         for at, group in enumerate(groups):
             if _is_same_fault(timeline, group, new):
-                groups[at] = FaultGroup(
-                    group.suspects + new.suspects, group.periods | new.periods
-                )
+                groups[at] = FaultGroup.join([group, new])
                 break
         else:
             groups.append(new)

@@ -5,6 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import compress
 from typing import Final
 
 import numpy as np
@@ -241,11 +242,8 @@ def _members(timeline: Timeline, change: Change) -> list[Symptom]:
             totals.append(float(rows["weight"][is_during].sum()))
     # The other series of a pool have their usual few failures and stalls meanwhile.
     hits = [float(each.rows["weight"].sum()) for each in members]
-    return [
-        member
-        for member, own, total in zip(members, hits, totals, strict=True)
-        if own / total * _MAX_SHARE_RATIO >= sum(hits) / sum(totals)
-    ]
+    share = sum(hits) / (sum(totals) or 1)
+    return list(compress(members, np.divide(hits, totals) * _MAX_SHARE_RATIO >= share))
 
 
 def _of_subsystem(timeline: Timeline, change: Change) -> Iterator[Symptom]:

@@ -2,10 +2,12 @@
 
 import hashlib
 import math
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from itertools import accumulate
 from typing import Final, NamedTuple, Self
 
 import numpy as np
@@ -279,16 +281,22 @@ class Incident:
 
         A rarely used operation that looks healthy again does not, once the others have recovered.
         """
+        closed = sorted((e for e in self.changes if not e.is_open), key=reach_s)
+        recovered = [e for e in closed if e.progress.status is Status.RECOVERED]
+        weights = [0, *accumulate(e.progress.weight for e in reversed(recovered))][::-1]
+
+        def is_over(change: Change) -> bool:
+            """Return whether far busier changes have recovered, or another has outlasted it."""
+            at = bisect_left(recovered, reach_s(change) - QUIET_S, key=reach_s)
+            is_outweighed = weights[at] >= _BUSIER_RATIO * change.progress.weight > 0
+            is_sole = not closed or reach_s(closed[-1]) < reach_s(change)
+            is_recent = reach_s(change) >= self.end_s - QUIET_S
+            return is_outweighed or not (is_sole or is_recent)
+
         return [
             each
             for each in self.changes
-            if each.is_open
-            and (
-                not each.progress.recovery
-                or reach_s(each) >= self.end_s - QUIET_S
-                or _is_sole(each, self.changes)
-            )
-            and not _is_outweighed(each, self.changes)
+            if each.is_open and not (each.progress.recovery and is_over(each))
         ]
 
     @property
@@ -437,20 +445,3 @@ class Incident:
 
 def extent_s(changes: Sequence[Change]) -> tuple[float, float]:
     return min(e.start_s for e in changes), max(e.progress.end_s for e in changes)
-
-
-def _is_outweighed(change: Change, changes: Sequence[Change]) -> bool:
-    """Return whether a rarely used operation looks healthy again, and far busier ones have recovered."""
-    recovered = sum(
-        each.progress.weight
-        for each in changes
-        if each.progress.status is Status.RECOVERED
-        and reach_s(each) >= reach_s(change) - QUIET_S
-    )
-    progress = change.progress
-    return progress.recovery > 0 and recovered >= _BUSIER_RATIO * progress.weight > 0
-
-
-def _is_sole(change: Change, changes: Sequence[Change]) -> bool:
-    """Return whether every other anomaly of the incident is still going on, or ended before this one."""
-    return all(each.is_open or reach_s(each) < reach_s(change) for each in changes)

@@ -129,21 +129,22 @@ def _outlasts(
     series, effect, *_ = change.track
     servers = episode.subsystem, episode.track.series.server
     is_silent = effect is Effect.SILENT
-    causes = [
-        each
-        for each in own
-        if each.track.series.server in servers
-        and not (is_silent and each.track.effect is Effect.SILENT is not episode.effect)
-    ]
+    skips_silences = is_silent and episode.effect is not Effect.SILENT
+
+    def is_cause(each: Change) -> bool:
+        is_skipped = skips_silences and each.track.effect is Effect.SILENT
+        return each.track.series.server in servers and not is_skipped
+
     # A backlog takes a while to drain.
-    if change in causes or not causes or series.signal is Signal.QUEUE:
+    if is_cause(change) or series.signal is Signal.QUEUE:
         return False
+    causes = list(filter(is_cause, own))
     end_s = other_telemetry_s.get(change.key, 0) if change.is_open else 0
     end_s = max(end_s, change.progress.end_s)
     slack_s = AFTERMATH_S + is_silent * MIN_GAP_RATIO * change.usual_gap_s
     # The other changes of a service that has died stay open, for lack of requests.
     has_died = is_silent and series.server == episode.subsystem
-    return all(
+    return bool(causes) and all(
         (has_died or not each.is_open) and each.progress.end_s + slack_s < end_s
         for each in causes
     )

@@ -81,14 +81,13 @@ def with_queue_cells(
     cells["count"], cells["calls"], cells["is_timed"] = 1, 1, found >= 0
     cells["time_s"] = np.where(found >= 0, np.maximum(waits_s, 0), 0)
     cells["level"] = WAIT.level(cells["time_s"])
-    for code in np.unique(sent["series"][found < 0]):
-        at = np.flatnonzero(sent["series"] == code)
-        cells[at] = _with_unconsumed(
-            cells[at],
-            (sent_s[at], ends_s[at], delays_s[at]),
-            receipts.take(found[at][found[at] >= 0]),
-            (receipts["series"][is_stray], received_s[is_stray]),
-        )
+    strays = receipts["series"][is_stray], received_s[is_stray]
+    by_queue = np.argsort(sent["series"], kind="stable")
+    for at in np.split(by_queue, np.flatnonzero(np.diff(sent["series"][by_queue])) + 1):
+        if (found[at] < 0).any():
+            consumers = receipts.take(found[at][found[at] >= 0])
+            times = sent_s[at], ends_s[at], delays_s[at]
+            cells[at] = _with_unconsumed(cells[at], times, consumers, strays)
 
     series = {each: code for code, each in enumerate(summary.series)}
     edges = cells[found >= 0]

@@ -221,9 +221,7 @@ class ReasonContext:
         """Return the ids of the traces to read, the most important first."""
         rows = np.concatenate([self.sample.rows, self.load.rows, self.longest.rows])
         rows = rows[np.argsort(rows["trace_low"], kind="stable")]
-        pairs = zip(
-            rows["trace_high"].tolist(), rows["trace_low"].tolist(), strict=True
-        )
+        pairs = rows[["trace_high", "trace_low"]].tolist()
         return list(
             dict.fromkeys(high.to_bytes(8) + low.to_bytes(8) for high, low in pairs)
         )

@@ -50,8 +50,11 @@ def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> RequestSample:
     symptoms = Loss(symptoms).core.symptoms if symptoms else ()
     affected = by_start(np.concatenate([none, *(each.rows for each in symptoms)]))
     concurrent, earlier = [none], [none]
+    pools: dict[tuple[str, ...], list[Symptom]] = {}
     for each in symptoms:
-        pool = [e for e in symptoms if e.series[3:] == each.series[3:]]
+        pools.setdefault(each.series[3:], []).append(each)
+    for each in symptoms:
+        pool = pools[each.series[3:]]
         first_s, last_s = min(e.start_s for e in pool), max(e.last_s for e in pool)
         # The baseline of a comparison may cover the same time as its selection.
         starts_s = each.baseline["start_s"]

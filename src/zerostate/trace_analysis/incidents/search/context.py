@@ -38,14 +38,13 @@ class SearchContext:
     def concurrent(self, loss: Loss) -> list[Loss]:
         """Return `loss` and the other sets of affected requests that begin at about its time."""
         if loss not in self._concurrent:
-            self._concurrent[loss] = [
-                each
-                for each in self.losses
-                # Two sets of traces have no order in time.
-                if not self.timeline.is_continuous
-                or each.core.begins_with(self.timeline, loss.core)
-            ]
+            self._concurrent[loss] = [e for e in self.losses if self.is_beside(e, loss)]
         return self._concurrent[loss]
+
+    def is_beside(self, one: Loss, other: Loss) -> bool:
+        """Return whether two losses begin together. Two sets of traces have no order in time."""
+        timeline = self.timeline
+        return not timeline.is_continuous or one.core.begins_with(timeline, other.core)
 
     def before(self, code: int, loss: Loss) -> Array:
         """Return healthy measurements of the series `code`: from before a fault, or from other traces."""

@@ -6,6 +6,7 @@ dependency, and in a tie the most specific. If a database is slow for two caller
 rather than a release of one of them, unless both callers had a release.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
@@ -123,11 +124,14 @@ def search(
         loss: _by_cause(loss, own) for loss, own in _suspects_of(context).items()
     }
     chosen: dict[Loss, SuspectedCause] = {}
+    by_server = defaultdict(list)
+    for loss in context.losses:
+        by_server[loss.series.server].append(loss)
     for loss in context.losses:
         others = [
             each
-            for each in context.concurrent(loss)
-            if each.series.server == loss.series.server
+            for each in by_server[loss.series.server]
+            if context.is_beside(each, loss)
             and not _is_side_effect(each.core, loss.core)
             and not _is_mostly_spared(timeline, each.core, loss.core)
         ]
