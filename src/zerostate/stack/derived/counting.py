@@ -129,7 +129,7 @@ def _failing_steps_s(
     for sign, has_sign in (
         (Sign.ERROR_STATUS, rows["has_error_status"]),
         (Sign.IMPLIED_FAILURE, rows["failed"] & ~rows["has_error_status"]),
-        (Sign.LONG_OPERATION, requests.is_abandoned),
+        (Sign.LONG_OPERATION, requests.may_be_abandoned()),
     ):
         for step in np.unique(rows["start_s"][has_sign] // STEP_S).tolist():
             yield sign, int(step) * STEP_S

@@ -173,9 +173,15 @@ class ErrorHistory(Consumer):
         follows_evaluator = (
             self.data.is_scheduled and not self._evaluator.health.problem
         )
-        if self._waiting_reads or not follows_evaluator:
-            await self.data.feed.poll()
-        await asyncio.to_thread(self._follow, self.data.feed.state)
+        feed = self.data.feed.state
+        # The feed of a new epoch is empty until it is polled.
+        if (
+            self._waiting_reads
+            or not follows_evaluator
+            or feed.epoch != self._feed.epoch
+        ):
+            feed = await self.data.feed.poll()
+        await asyncio.to_thread(self._follow, feed)
         now_s = self.data.now_s()
         if self._is_upkeep_due(now_s):
             await asyncio.to_thread(self._retry_gaps, now_s)

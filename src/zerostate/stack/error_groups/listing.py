@@ -61,29 +61,27 @@ class FailureListing:
                 starts_ns = range(clear.until_ns(minutes, state), times_ns.stop)
             if not starts_ns:
                 continue
-            table, is_truncated = await self._with_sign(sign, starts_ns, timeout_s)
-            parts.append(table)
-            if is_truncated:
-                break
-            if state:
+            table, is_truncated = await self._samples.failed_traces(
+                sign, starts_ns, MAX_FAILED_TRACES, timeout_s
+            )
+            if state and not is_truncated:
                 first_ns = pc.min(table["first_ns"]).as_py()
                 end_ns = starts_ns.stop if first_ns is None else first_ns
                 clear.confirm(state, range(starts_ns.start, end_ns))
+            if sign is Sign.LONG_OPERATION:
+                table, is_unfinished = await self._abandoned(table, timeout_s)
+                is_truncated |= is_unfinished
+            parts.append(table)
+            if is_truncated:
+                break
         if not any(map(len, parts)):
             return SCHEMA.empty_table(), is_truncated
         return await asyncio.to_thread(merge_failed_traces, parts), is_truncated
 
-    async def _with_sign(
-        self, sign: Sign, starts_ns: range, timeout_s: float
-    ) -> FailedTraces:
-        table, is_truncated = await self._samples.failed_traces(
-            sign, starts_ns, MAX_FAILED_TRACES, timeout_s
-        )
-        if sign is not Sign.LONG_OPERATION:
-            return table, is_truncated
-        # Only its trace shows whether the request stopped waiting for an operation.
+    async def _abandoned(self, table: pa.Table, timeout_s: float) -> FailedTraces:
+        """Keep the traces in which a request stopped waiting for a long operation."""
         ids, abandoned = table["trace_id"].to_pylist(), list[bytes]()
-        deadline_s = monotonic() + timeout_s
+        deadline_s, is_truncated = monotonic() + timeout_s, False
         for first in range(0, len(ids), _BATCH_TRACES):
             if monotonic() > deadline_s:
                 is_truncated = True

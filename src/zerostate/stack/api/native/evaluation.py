@@ -22,6 +22,7 @@ def evaluation_route(evaluator: Evaluator, errors: ErrorHistory) -> Route:
             version is not None
             and version == evaluator.version
             and errors.covered_sequence >= evaluator.covered_sequence
+            and not errors.backlog
         )
         success_s = min(health.success_s, errors.health.success_s)
         age_s = evaluator.data.clock.wall_ns() / NS_PER_S - success_s

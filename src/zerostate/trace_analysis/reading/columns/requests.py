@@ -27,6 +27,7 @@ from zerostate.trace_analysis.reading.requests import (
     ABANDONED,
     MAX_ADOPTING_S,
     MAX_OVERRUN_S,
+    MIN_ABANDONED_NS,
     MIN_LATE_NS,
     Outcome,
     Work,
@@ -291,6 +292,17 @@ class RequestColumns:
             & expects_result[at]
         )
         return is_abandoned
+
+    def may_be_abandoned(self) -> Array:
+        """Return `is_abandoned`, and the operations that a late span could add to it."""
+        rows = self._spans.rows
+        end_s = rows["start_s"] + rows["time_s"]
+        was_awaited = self._is_server[self.entries] & (
+            end_s - end_s[self.entries] <= MAX_OVERRUN_S
+        )
+        is_long = rows["time_s"] >= MIN_ABANDONED_NS / NS_PER_S
+        is_open = is_long & ~was_awaited & self._spans.column("may_be_awaited", bool)
+        return np.asarray(self.is_abandoned | is_open)
 
     def _closed(self) -> Array:
         """Return a mask of the sessions whose error only means that the client has disconnected."""

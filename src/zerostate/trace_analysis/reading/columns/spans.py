@@ -111,9 +111,16 @@ class Spans(NamedTuple):
         origins: Sequence[Origin],
         links: Array,
     ) -> Self:
-        """Sort rows, drop the copies of a span, and resolve the parents."""
+        """Sort rows, keep one copy of each span, and resolve the parents.
+
+        A copy that has failed is preferred, and then one that has finished.
+        """
         is_server = np.array([each.kind == Kind.SERVER for each in shapes], bool)
-        order = np.lexsort((is_server[rows["shape"]], rows["key"]))
+        implies_failure = np.array([each.is_implied_failure for each in shapes], bool)
+        has_failed = rows["failed"] | implies_failure[rows["shape"]]
+        order = np.lexsort(
+            (rows["time_s"] <= 0, ~has_failed, is_server[rows["shape"]], rows["key"])
+        )
         key, serves = rows["key"][order], is_server[rows["shape"][order]]
         is_repeated = np.diff(key, prepend=~key[:1]) == 0
         # In Zipkin's model, a server span has the id of its client span.
@@ -128,7 +135,6 @@ class Spans(NamedTuple):
         rows["time_s"] = np.clip(rows["time_s"], 0, MAX_TIME_S)
         rows["weight"] = np.minimum(rows["weight"], _MAX_WEIGHT)
         can_fail = np.array([not each.rejection for each in shapes], bool)
-        implies_failure = np.array([each.is_implied_failure for each in shapes], bool)
         is_implied = implies_failure[rows["shape"]]
         rows["has_error_status"] |= rows["failed"] & ~is_implied
         rows["failed"] |= is_implied

@@ -83,6 +83,10 @@ class SegmentCache(Cache):
                 if self.used_bytes > max_bytes:
                     del self._tables[segment]
 
+    @override
+    def evict_idle(self) -> None:
+        self.shrink(0)
+
     def table(
         self, segment: Segment, stored: Sequence[Segment], files: SegmentFiles
     ) -> pa.Table | None:

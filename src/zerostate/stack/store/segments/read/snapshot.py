@@ -45,6 +45,7 @@ from zerostate.stack.store.queries.backend import (
 )
 from zerostate.stack.store.queries.titles import EntryRow
 from zerostate.stack.store.segments.engine import Engine
+from zerostate.stack.store.segments.format.arrays import distinct
 from zerostate.stack.store.segments.format.segment import Segment, trace_fingerprints
 from zerostate.stack.store.segments.format.segment_metadata import names_in_resource
 from zerostate.stack.store.segments.read.conditions import Conditions
@@ -309,12 +310,16 @@ class Snapshot:
     def possibly_failed(self, spans: BackendSelection) -> set[bytes] | None:
         if not (own := cast("SegmentSpans", spans).segments):
             return set()
+        if self._unread_spans(own) > _MAX_UNREAD_SPANS:
+            return None
         segments = (*own, *self.sharing_traces(own))
-        unread = (each for each in segments if not self.failed_ids.get(ref(each)))
-        if sum(each.span_count for each in unread) > _MAX_UNREAD_SPANS:
+        if self._unread_spans(segments) > _MAX_UNREAD_SPANS:
             return None
         ids = set[bytes]().union(*map(self.failed_in, segments))
         return ids if len(ids) <= _MAX_RARE_FAILURES else None
+
+    def _unread_spans(self, segments: Iterable[Segment]) -> int:
+        return sum(e.span_count for e in segments if not self.failed_ids.get(ref(e)))
 
     def failed_in(self, segment: Segment) -> frozenset[bytes]:
         """Return the `failed_ids_in` a segment, or too many to be rare, and keep them."""
@@ -387,20 +392,22 @@ class Snapshot:
 
         The range of their start times is widened to include `reach_ns`.
         """
-        traces = np.unique(np.concatenate([segment.traces for segment in segments]))
         first_ns = (
             min(segment.first_start_ns for segment in segments) - MAX_PARENT_GAP_NS
         )
         last_ns = max(segment.last_start_ns for segment in segments) + MAX_PARENT_GAP_NS
         first_ns, last_ns = min([first_ns, *reach_ns]), max([last_ns, *reach_ns])
-        return tuple(
+        near = [
             segment
             for segment in self.segments
             if segment not in segments
             and segment.first_start_ns <= last_ns
             and segment.last_start_ns >= first_ns
-            and segment.may_share_traces(traces)
-        )
+        ]
+        if not near:
+            return ()
+        traces = distinct(np.concatenate([segment.traces for segment in segments]))
+        return tuple(each for each in near if each.may_share_traces(traces))
 
     def of_traces(self, trace_ids: Iterable[bytes]) -> SegmentSpans:
         ids = tuple(trace_ids)

@@ -78,7 +78,7 @@ class Compactor:
         self.failures: Final = FailureLog("writing segments")
         self.retired_spans = 0
         self.derived_bytes: Callable[[], int] = lambda: 0
-        self.on_sealed: Callable[[Segment, Sequence[Segment]], None] = lambda *_: None
+        self.on_sealed: Callable[[Segment, Sequence[Segment]], None] | None = None
         """Receives each sealed segment, and segments in memory that have the same records."""
 
         self._catalog = catalog
@@ -138,7 +138,8 @@ class Compactor:
 
         sums = self._rollups(segment.table)
         new = self._retry(write)
-        self.on_sealed(new, memtable.segments() if memtable.was_read else [segment])
+        if self.on_sealed:
+            self.on_sealed(new, memtable.segments() if memtable.was_read else [segment])
         self._commit(new, [memtable], sums, logged=memtable.logged)
         self._unchecked_bytes += new.file_bytes
         if self._unchecked_bytes > self._bounds.max_bytes * MAX_EXCESS_RATIO:
