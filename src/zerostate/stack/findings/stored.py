@@ -25,6 +25,9 @@ _MAX_BACKLOG_RATIO: Final = 0.1
 _MAX_PENDING_RATIO: Final = 0.5
 """Tallies do not represent a range if they lack this share of its past, or of all of it."""
 
+_BUSY_MINUTE_SPANS: Final = 5_000
+"""At this rate a store is soon large, and would then have to read its first minutes again."""
+
 _REVISION: Final = 5
 """Raise it if the rules of findings or the fields of a `Tally` change."""
 
@@ -70,7 +73,8 @@ class StoredFindings(MinuteDigests[Array, Tally, _Digest]):
 
     @override
     def _is_worthwhile(self, state: FeedState, /) -> bool:
-        return is_large(state)
+        busiest = max(state.counts.values(), default=0)
+        return busiest > _BUSY_MINUTE_SPANS or is_large(state)
 
     @override
     def _open_table(self, database: Database) -> DigestTable[_Digest]:
