@@ -10,7 +10,7 @@ import asyncio
 import gc
 import math
 from threading import Lock
-from time import monotonic, process_time
+from time import monotonic
 from typing import Final, final
 
 from zerostate._base.caches import evict_idle_entries, shrink_caches
@@ -18,7 +18,6 @@ from zerostate._base.platform.memory import used_bytes
 from zerostate.stack.server.allocator import (
     disable_thread_caches,
     release_library_pages,
-    set_eager_release,
     trim_allocators,
 )
 from zerostate.stack.server.periodic import PERIODIC
@@ -69,10 +68,6 @@ _EVICTION_INTERVAL_S: Final = 60
 
 _VIEWER_PAUSE_S: Final = 900
 """Time after a query in which idle entries are kept, because a viewer may return to them."""
-
-_QUIET_CPU_S: Final = 0.1 * _EVICTION_INTERVAL_S
-"""CPU time between evictions below which large blocks are unmapped as soon as they are freed.
-A busier process would reuse them at once."""
 
 _COLLECTION_INTERVAL_S: Final = 120
 """Time between full garbage collections without spare memory. The stack's thresholds make
@@ -129,7 +124,6 @@ class MemoryBudget:
         self._highest_bytes = 0
         self._collected_s = self._released_s = -math.inf
         self._eviction_due_s = monotonic() + _EVICTION_INTERVAL_S
-        self._cpu_s, self._is_quiet = 0.0, False
 
     def set_limit(self, total_bytes: int, hard_bytes: float = math.inf) -> None:
         """Set the budget, before the store and the servers are created.
@@ -162,24 +156,13 @@ class MemoryBudget:
 
     def note_query(self) -> None:
         self._eviction_due_s = monotonic() + _VIEWER_PAUSE_S
-        self._set_quiet(is_quiet=False)
-
-    def _set_quiet(self, *, is_quiet: bool) -> None:
-        if is_quiet != self._is_quiet:
-            self._is_quiet = is_quiet
-            set_eager_release(enabled=is_quiet)
-
-    def _release_idle_memory(self) -> None:
-        earlier_s, self._cpu_s = self._cpu_s, process_time()
-        self._set_quiet(is_quiet=self._cpu_s - earlier_s < _QUIET_CPU_S)
-        evict_idle_entries()
-        trim_allocators()
 
     async def check(self) -> float | None:
         """Release memory if little is spare, and then return the time until the next check."""
         if monotonic() > self._eviction_due_s:
             self._eviction_due_s = monotonic() + _EVICTION_INTERVAL_S
-            await asyncio.to_thread(self._release_idle_memory)
+            await asyncio.to_thread(evict_idle_entries)
+            await asyncio.to_thread(trim_allocators)
         if (now_bytes := used_bytes()) > self._highest_bytes + _GROWTH_BYTES:
             # That takes 50 ms, and pays off only after the first use of some code.
             self._highest_bytes = now_bytes

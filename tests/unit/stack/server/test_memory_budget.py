@@ -22,12 +22,6 @@ from zerostate.stack.store.context.result_memory import (
 MB = 10**6
 
 
-@pytest.fixture(autouse=True)
-def set_eager_release(monkeypatch):
-    monkeypatch.setattr(memory_budget, "set_eager_release", Mock())
-    return memory_budget.set_eager_release
-
-
 @pytest.fixture
 def cache(monkeypatch):
     """Return the only cache, with 200 MB, of a process that uses 300 MB besides."""
@@ -164,23 +158,6 @@ def test_idle_entries_are_evicted_only_without_a_viewer(
         asyncio.run(budget.check())
 
     assert cache.used_bytes == cached_mb * MB
-
-
-def test_large_blocks_are_unmapped_only_while_the_process_is_quiet(
-    cache, monkeypatch, set_eager_release
-):
-    monotonic = Mock(return_value=0)
-    monkeypatch.setattr(memory_budget, "monotonic", monotonic)
-    monkeypatch.setattr(memory_budget, "process_time", Mock(side_effect=[2, 20, 22]))
-    budget = MemoryBudget()
-
-    for now_s in (61, 122, 183):
-        monotonic.return_value = now_s
-        asyncio.run(budget.check())
-    budget.note_query()
-
-    states = [call.kwargs["enabled"] for call in set_eager_release.call_args_list]
-    assert states == [True, False, True, False]
 
 
 def test_garbage_is_collected_only_once_per_interval(cache, monkeypatch):
