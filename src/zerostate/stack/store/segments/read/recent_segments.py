@@ -15,9 +15,10 @@ from typing_extensions import override
 from zerostate._base.caches import Cache
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.segments.format.segment import Segment
+from zerostate.trace_analysis.reading.columns.spans import MAX_REQUEST_S
 
-_MAX_AGE_S: Final = 120
-"""Findings analyse a minute in the first round that starts 40 s after its end."""
+_MAX_AGE_S: Final = MAX_REQUEST_S
+"""A request arrives at its end, and has the minute of its start analysed again."""
 
 _MAX_BYTES: Final = 96 * 10**6
 

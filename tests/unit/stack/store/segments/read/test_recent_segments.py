@@ -83,7 +83,7 @@ def test_memory_is_released_oldest_first_and_by_age(tmp_path, monkeypatch):
         now_s = 119
         recent.expire()
         assert recent.used_bytes > 0
-        now_s = 121
+        now_s = 301
         await store.tidy()
         assert recent.used_bytes == 0
 
