@@ -348,7 +348,7 @@ def test_of_window_reads_attributes_without_a_column(query_store):
     assert {each.text for each in found.shapes} >= set(statements[:2])
 
 
-@pytest.mark.parametrize("keys", [2, 20], ids=["joined", "too many columns"])
+@pytest.mark.parametrize("keys", [2, 22], ids=["joined", "too many columns"])
 def test_seal_after_reads_stores_the_same_spans(tmp_path, keys):
     def part(number, count):
         attributes = tuple((f"{number}.{key}", "value") for key in range(keys))
