@@ -7,7 +7,7 @@ Values are copied to and from their records by field name. These changes keep th
 - To retire a field, leave it in its record with a default.
 
 Any other change, also to a value of an enumeration or to the array types `CELL` and
-`MESSAGE`, needs a new `FORMAT_VERSION` and a migration in `database`.
+`STORED_MESSAGE`, needs a new `FORMAT_VERSION` and a migration in `database`.
 """
 
 import zlib
@@ -35,11 +35,16 @@ from zerostate.trace_analysis.incidents.measure.summaries import CELL, MESSAGE, 
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.facts import Fact
+from zerostate.trace_analysis.reading.message_ids import NO_PARTITION
 from zerostate.trace_analysis.reading.origin import Origin
 from zerostate.trace_analysis.sampling.inference import Rate
 from zerostate.trace_analysis.sampling.samplers import Sampler
 
 FORMAT_VERSION: Final = 7
+
+_MESSAGE_FIELDS: Final = [each for each in MESSAGE.names or () if each != "partition"]
+STORED_MESSAGE: Final = np.dtype([(name, MESSAGE[name]) for name in _MESSAGE_FIELDS])
+"""The partitions are a separate field of the record, which earlier rows lack."""
 
 _Value = TypeVar("_Value")
 
@@ -325,6 +330,7 @@ class _Summary(_Array):
     cells: bytes
     messages: bytes
     is_transposed: bool = False
+    partitions: bytes = b""
 
 
 class _Rate(_Array):
@@ -395,7 +401,11 @@ def encode_summary(summary: Summary) -> bytes:
     series = list(starmap(_Series, map(_SERIES_FIELDS, summary.series)))
     # The bytes at one offset of all cells are alike, so they compress better together.
     cells = _transposed(summary.cells.tobytes(), (len(summary.cells), CELL.itemsize))
-    return pack(_Summary(series, cells, summary.messages.tobytes(), is_transposed=True))
+    messages = summary.messages[_MESSAGE_FIELDS].astype(STORED_MESSAGE).tobytes()
+    partitions = summary.messages["partition"].tobytes()
+    return pack(
+        _Summary(series, cells, messages, is_transposed=True, partitions=partitions)
+    )
 
 
 def decode_summary(content: bytes) -> Summary:
@@ -403,12 +413,16 @@ def decode_summary(content: bytes) -> Summary:
     cells = record.cells
     if record.is_transposed:
         cells = _transposed(cells, (CELL.itemsize, len(cells) // CELL.itemsize))
-    fields = map(attrgetter(*Series._fields), record.series)
-    return Summary(
-        list(starmap(Series, fields)),
-        np.frombuffer(cells, CELL),
-        np.frombuffer(record.messages, MESSAGE),
+    stored = np.frombuffer(record.messages, STORED_MESSAGE)
+    messages = np.empty(len(stored), MESSAGE)
+    messages[_MESSAGE_FIELDS] = stored
+    messages["partition"] = (
+        np.frombuffer(record.partitions, MESSAGE["partition"])
+        if record.partitions
+        else NO_PARTITION
     )
+    fields = map(attrgetter(*Series._fields), record.series)
+    return Summary(list(starmap(Series, fields)), np.frombuffer(cells, CELL), messages)
 
 
 def _transposed(data: bytes, shape: tuple[int, int]) -> bytes:

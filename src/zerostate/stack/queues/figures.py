@@ -61,6 +61,7 @@ _GAPS: Final[Mapping[QueueGapKind, str]] = {
     "failures": "A failed attempt recorded no error for {count:,} of the messages, so "
     "some that count as done may have failed. Set the span's status where the error is caught.",
     "overflow": "The backlog is too large to follow, so it is a lower bound.",
+    "retired": "The consumer has been idle for so long that {count:,} of the messages no longer count as waiting.",
 }
 
 
@@ -100,6 +101,7 @@ class Figures:
             _rounded(tally.cumulative(Measure.SCHEDULED)),
             _rounded(tally.total(Measure.UNMARKED)),
             _rounded(tally.cumulative(Measure.OVERFLOW)),
+            _rounded(tally.total(Measure.ABANDONED)),
             _rounded(tally.cumulative(Measure.ESTIMATED)),
             self._clear_s(tally.waiting()[:, 0]).tolist(),
             strict=True,
@@ -107,8 +109,8 @@ class Figures:
         names = service_names((each.service, each.namespace) for each in lanes)
         rows = {}
         for lane, own, rest in zip(lanes, figures, others, strict=True):
-            scheduled, unmarked, overflow, estimated, clear_s = rest
-            if not (scheduled or any(own.values())):
+            scheduled, unmarked, overflow, abandoned, estimated, clear_s = rest
+            if not (scheduled or abandoned or any(own.values())):
                 continue
             row = rows[lane] = QueueRow(
                 id=lane_id(lane),
@@ -120,7 +122,7 @@ class Figures:
                 **own,  # type: ignore[typeddict-item]  # an optional key follows
                 scheduled=scheduled,
                 estimated=estimated > 0,
-                gaps=list(_gaps(lane, own, unmarked, overflow)),
+                gaps=list(_gaps(lane, own, unmarked, overflow, abandoned)),
             )
             if not _has_known_backlog(lane, own, overflow):
                 _remove_backlog(row)
@@ -238,7 +240,7 @@ def _remove_backlog(figures: QueueFigures) -> None:
 
 
 def _gaps(
-    lane: Lane, figures: QueueFigures, unmarked: int, overflow: int
+    lane: Lane, figures: QueueFigures, unmarked: int, overflow: int, abandoned: int
 ) -> Iterator[QueueGap]:
     counts: dict[QueueGapKind, int] = {
         "consumer": not lane.service,
@@ -246,6 +248,7 @@ def _gaps(
         "sends": figures["untracedSends"],
         "failures": unmarked,
         "overflow": overflow,
+        "retired": abandoned,
     }
     for kind, count in counts.items():
         if count:

@@ -20,7 +20,7 @@ MessageState: TypeAlias = Literal[
 ]
 
 QueueGapKind: TypeAlias = Literal[
-    "consumer", "deliveries", "sends", "failures", "overflow"
+    "consumer", "deliveries", "sends", "failures", "overflow", "retired"
 ]
 
 

@@ -1295,7 +1295,7 @@ export interface QueueFigures {
 }
 
 export interface QueueGap {
-  kind: "consumer" | "deliveries" | "sends" | "failures" | "overflow";
+  kind: "consumer" | "deliveries" | "sends" | "failures" | "overflow" | "retired";
   text: string;
 }
 

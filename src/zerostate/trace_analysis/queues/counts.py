@@ -35,7 +35,8 @@ class Measure(IntEnum):
     ESTIMATED = 10
     QUEUED = 11
     LEFT = 12
-    WAIT = 13
+    ABANDONED = 13
+    WAIT = 14
     """The first bucket of the waits. The others have the following numbers."""
 
 
@@ -74,6 +75,7 @@ _RULES: Final[Mapping[Measure, tuple[Callable[[Array], Array], str]]] = {
     ),
     Measure.QUEUED: (_is_carried, "queued_s"),
     Measure.LEFT: (_is_carried, "left_s"),
+    Measure.ABANDONED: (_in_state(State.ABANDONED), "left_s"),
     Measure.WAIT: (lambda fates: ~np.isnan(waits_s(fates)), "started_s"),
 }
 

@@ -1,6 +1,8 @@
 """The sends and deliveries among some spans, as records that outlive them in memory."""
 
 import re
+import zlib
+from collections.abc import Iterable
 from typing import Final
 
 import numpy as np
@@ -19,7 +21,7 @@ EVENT: Final = np.dtype(
         *(("message_id", "<u8"), ("start_s", "<f8")),
         *((name, "<f4") for name in ("time_s", "due_in_s", "weight")),
         *((name, "<i4") for name in ("lane", "batch_size", "position")),
-        ("partition", "<i2"),
+        *((name, "<i2") for name in ("partition", "broker", "process")),
         *((name, "?") for name in ("is_send", "is_link", "is_certain", "has_queue")),
         *((name, "?") for name in ("has_failed", "is_retry", "is_dead_lettered")),
     ]
@@ -29,8 +31,11 @@ EVENT: Final = np.dtype(
 For a delivery, ``other`` is the key of its sender, and ``is_retry`` says that another attempt is
 to come. A send with ``is_retry`` is that attempt's message, and ``other`` is the key of the
 failed job. For any other send, it is the key of its wrapper. ``batch_size`` is the number of
-messages, and ``position`` is free for the keeper of the records.
+messages, and ``position`` is free for the keeper of the records. ``broker`` and ``process`` are
+hashes of a send's address and of a delivery's process.
 """
+
+BROKERS: Final = 2**15
 
 NO_EVENTS: Final = Table.empty(EVENT)
 
@@ -57,7 +62,13 @@ def events_of(spans: Spans, requests: RequestColumns) -> Table:
     sent["other"], sent["due_in_s"] = keys[others], messages.due_in_s
     sent["batch_size"] = spans.column("batch_size")[sends]
 
+    # The brokers of one Kafka cluster share their topics.
+    addresses = ("" if e.cluster else e.broker for e in spans.shapes)
+    sent["broker"] = _hashes(addresses)[spans.rows["shape"][sends]]
+
     jobs = deliveries.at
+    processes = (f"{e.instance} {e.host} {e.process}" for e in spans.origins)
+    received["process"] = _hashes(processes)[spans.rows["origin"][jobs]]
     received["other"] = deliveries.senders
     received["batch_size"] = deliveries.counts
     received["is_link"] = deliveries.is_link
@@ -68,6 +79,10 @@ def events_of(spans: Spans, requests: RequestColumns) -> Table:
     # The id on the span of a batch is at best that of one of its messages.
     received["message_id"][messages.batch_sizes[jobs] > 1] = 0
     return events.where(~spans.column("network", bool)[at])
+
+
+def _hashes(texts: Iterable[str]) -> Array:
+    return np.array([zlib.crc32(each.encode()) % BROKERS for each in texts], np.int16)
 
 
 def _queue_name(shape: Shape) -> str:

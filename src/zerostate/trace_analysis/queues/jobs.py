@@ -15,7 +15,6 @@ from zerostate.trace_analysis.reading.columns.arrays import (
 )
 from zerostate.trace_analysis.reading.columns.messages import Attempts, next_attempts
 from zerostate.trace_analysis.reading.columns.spans import (
-    MAX_REQUEST_S,
     Array,
     find,
     roots,
@@ -27,6 +26,9 @@ _MIN_REGULAR_SHARE: Final = 0.1
 
 _MIN_WORKER_SHARE: Final = 0.5
 """With this share, fewer consumer spans suffice for a queue that has no other consumer."""
+
+_MAX_COPY_DELAY_S: Final = 10
+"""The replicas of a service get their copies of a message within this time."""
 
 
 @final
@@ -85,22 +87,30 @@ class Jobs:
         is_counted = is_counted & ~self._rows["is_send"]
         return np.bincount(self.owners, is_counted[self.members], len(self.firsts))
 
-    def _resends(self, at: Array) -> tuple[Array, Array]:
-        """Return the sends of retries, and the deliveries among `at` that have made them.
+    def are_broadcast(self) -> Array:
+        """Return a mask of the jobs whose deliveries are copies for the replicas of a service.
 
-        The end of a long job is read without its span, so an id may have to tie them.
+        Without a consumer group, only their regularity tells them from unmarked retries.
         """
-        rows = self._rows
-        sends, ids = np.flatnonzero(rows["is_send"]), rows["message_id"]
-        senders = _lookup(rows["key"], at, rows["other"][sends])
-        senders[~rows["is_retry"][sends]] = -1
-        marked = at[rows["is_retry"][at] & (ids[at] != 0)]
-        firsts = marked[np.unique(ids[marked], return_index=True)[1]]
-        same = _lookup(ids, firsts, ids[sends])
-        is_later = (same >= 0) & (
-            rows["start_s"][sends] > rows["start_s"][same] + MAX_REQUEST_S
+        rows, is_delivery = self._rows, ~self._rows["is_send"]
+        counts = self.count(is_delivery)
+        times_s = rows["start_s"][self.lasts] - rows["start_s"][self.firsts]
+        is_copied = (counts > 1) & (times_s < _MAX_COPY_DELAY_S)
+        if not is_copied.any():
+            return np.asarray(is_copied)
+        examples, _ = combine(self.owners, rows["process"][self.members])
+        is_copied &= np.bincount(self.owners[examples]) == counts
+        is_copied &= self.count(rows["has_failed"] | rows["is_retry"]) == 0
+        shares = np.bincount(self.codes, is_copied)[self.codes]
+        return np.asarray(
+            is_copied & (2 * shares > np.bincount(self.codes)[self.codes])
         )
-        senders = np.where((senders < 0) & is_later, same, senders)
+
+    def _resends(self, at: Array) -> tuple[Array, Array]:
+        """Return the sends of retries, and the deliveries among `at` that have made them."""
+        rows = self._rows
+        sends = np.flatnonzero(rows["is_send"] & rows["is_retry"])
+        senders = _lookup(rows["key"], at, rows["other"][sends])
         return sends[senders >= 0], senders[senders >= 0]
 
     def _sends_of(self, at: Array) -> Array:

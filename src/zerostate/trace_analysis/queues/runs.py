@@ -6,7 +6,11 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from zerostate.trace_analysis.queues.table import Lane, Table
-from zerostate.trace_analysis.reading.columns.arrays import combine, positions_in
+from zerostate.trace_analysis.reading.columns.arrays import (
+    combine,
+    largest_of,
+    positions_in,
+)
 from zerostate.trace_analysis.reading.columns.requests import RequestColumns
 from zerostate.trace_analysis.reading.columns.spans import Array, Spans, is_root
 from zerostate.trace_analysis.reading.requests import Outcome, Work
@@ -62,6 +66,11 @@ def latest(runs: Table) -> Table:
     return runs.where(
         is_last | (positions_in(rows["lane"], -rows["start_s"]) < _KEPT_RUNS)
     )
+
+
+def last_starts_s(runs: Table) -> dict[Lane, float]:
+    rows = runs.rows.take(largest_of(runs.rows["lane"], runs.rows["start_s"]))
+    return {runs.lanes[code]: at_s for code, at_s in rows[["lane", "start_s"]].tolist()}
 
 
 def recurrences(runs: Table) -> Iterator[Recurrence]:

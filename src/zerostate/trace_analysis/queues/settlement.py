@@ -11,20 +11,24 @@ from typing import Final, final
 import numpy as np
 
 from zerostate.trace_analysis.queues.jobs import Jobs
+from zerostate.trace_analysis.queues.long_jobs import with_long_jobs
 from zerostate.trace_analysis.queues.subscriptions import (
     EXPORT_DELAY_S,
     Subscription,
     active,
+    places_of,
     pools_of,
+    progress_of,
+    retired_pools,
     updated,
 )
 from zerostate.trace_analysis.queues.table import Table
 from zerostate.trace_analysis.reading.columns.arrays import (
-    combine,
     concatenate,
     encode,
     positions_in,
 )
+from zerostate.trace_analysis.reading.columns.backlogs import are_passed
 from zerostate.trace_analysis.reading.columns.spans import Array, find
 
 MAX_OPEN_EVENTS: Final = 500_000
@@ -44,6 +48,8 @@ class State(IntEnum):
     """Its queue has no known consumer."""
     OVERFLOW = 7
     """It was waiting, but is no longer followed because of `MAX_OPEN_EVENTS`."""
+    ABANDONED = 8
+    """It waited until its consumer was retired."""
 
 
 _OPEN_S: Final = {
@@ -54,13 +60,12 @@ _OPEN_S: Final = {
     State.SCHEDULED: np.inf,
     State.UNKNOWN: 3_600,
     State.UNCLAIMED: 600,
+    State.OVERFLOW: 0,
+    State.ABANDONED: 0,
 }
 """How long after its last event a message may get another delivery."""
 
 _MAX_BACKOFF_RATIO: Final = 4
-
-_MAX_LOST_MESSAGES: Final = 10
-"""More of them between a consumer's last jobs are a backlog that some of those have jumped."""
 
 FATE: Final = np.dtype(
     [
@@ -69,7 +74,7 @@ FATE: Final = np.dtype(
         *((name, "f4") for name in ("weight", "send_weight")),
         *((name, "i4") for name in ("lane", "send", "last", "message")),
         *((name, "i4") for name in ("attempts", "count")),
-        *(("partition", "i2"), ("state", "u1")),
+        *(("partition", "i2"), ("broker", "i2"), ("state", "u1")),
         *((name, "?") for name in ("is_unmarked", "has_overflow")),
     ],
     align=True,
@@ -102,19 +107,26 @@ class Settlement:
     ) -> None:
         """`until_s` is the time up to which spans have arrived."""
         self.events: Final = _distinct(events)
-        self._rows, self._until_s = self.events.rows, until_s
-        self._jobs = jobs = Jobs(self.events, {each.lane for each in subscriptions})
+        tied = with_long_jobs(self.events)
+        self._rows, self._until_s = tied.rows, until_s
+        self._jobs = jobs = Jobs(tied, {each.lane for each in subscriptions})
         delivered = self._delivered()
         starts_s = self._rows["start_s"]
-        known = active(
-            updated(subscriptions, jobs, delivered, until_s),
-            starts_s.min(initial=until_s),
-            min(starts_s.max(initial=0), until_s),
-        )
+        last_s = min(starts_s.max(initial=0), until_s)
+        consumers = updated(subscriptions, jobs, delivered, until_s)
+        known = active(consumers, starts_s.min(initial=until_s), last_s)
         self._pools = pools_of(known)
+        current = len(self._pools)
+        self._pools += retired_pools(consumers, known)
         self._pool_of = self._pool_codes()
         fates = concatenate([delivered, self._undelivered()])
         self._judge_pending(fates)
+        is_abandoned = fates["state"] == State.WAITING
+        is_abandoned &= self._pool_of[fates["lane"]] >= current
+        fates["state"][is_abandoned] = State.ABANDONED
+        fates["left_s"][is_abandoned] = np.maximum(fates["queued_s"], last_s)[
+            is_abandoned
+        ]
         self._is_open = self._open_messages(fates)
         self.is_open: Final = self._is_open[fates["message"]]
         is_pending = np.isin(fates["state"], (State.WAITING, State.SCHEDULED))
@@ -174,6 +186,8 @@ class Settlement:
             is_recorded, send["partition"], first["partition"]
         )
 
+        fates["broker"] = send["broker"] * is_sent
+
         started_s = fates["started_s"] = first["start_s"]
         fates["ended_s"] = last["start_s"] + last["time_s"]
         # Clocks differ, but no message is taken before it is sent.
@@ -186,7 +200,8 @@ class Settlement:
         fates["queued_s"] = np.fmin(due_s, started_s)
         fates["left_s"] = started_s
 
-        fates["attempts"] = attempts = jobs.count(~rows["is_send"])
+        attempts = np.where(jobs.are_broadcast(), 1, jobs.count(~rows["is_send"]))
+        fates["attempts"] = attempts
         failures = jobs.count(rows["has_failed"] | rows["is_retry"])
         fates["is_unmarked"] = failures < attempts - ~last["is_dead_lettered"]
         fates["state"] = np.select(
@@ -258,6 +273,7 @@ class Settlement:
         fates["send"], fates["message"], fates["last"] = sends, sends, -1
         fates["weight"] = fates["send_weight"] = rows["weight"][sends]
         fates["partition"] = rows["partition"][sends]
+        fates["broker"] = rows["broker"][sends]
         fates["sent_s"] = rows["start_s"][sends]
         fates["due_s"] = fates["queued_s"] = fates["left_s"] = self._due_s(sends)
         fates["started_s"] = fates["ended_s"] = np.nan
@@ -268,17 +284,12 @@ class Settlement:
     def _judge_pending(self, fates: Array) -> None:
         """Give another state to the waiting messages that are not due, or have been passed."""
         at = np.flatnonzero(fates["state"] == State.WAITING)
-        pools, partitions = self._pool_of[fates["lane"][at]], fates["partition"][at]
-        examples, groups = combine(pools, partitions)
-        pairs = zip(
-            pools[examples].tolist(), partitions[examples].tolist(), strict=True
-        )
-        positions_s = [self._pools[pool].position_s(each) for pool, each in pairs]
-        earliest_s, latest_s = np.reshape(positions_s, (-1, 2))[groups].T
-        queued_s = fates["queued_s"][at]
-        is_overtaken = (queued_s >= earliest_s) & (queued_s < latest_s)
-        is_overtaken &= np.bincount(groups, is_overtaken)[groups] <= _MAX_LOST_MESSAGES
-        fates["state"][at[(queued_s < earliest_s) | is_overtaken]] = State.UNKNOWN
+        own = fates.take(at)
+        queued_s, pools = own["queued_s"], self._pool_of[own["lane"]]
+        pending = places_of(pools, own["broker"], own["partition"], queued_s)
+        now_s = np.full(len(at), self._until_s)
+        positions = progress_of(self._pools).positions(pending, now_s)
+        fates["state"][at[are_passed(pending, positions)]] = State.UNKNOWN
         fates["state"][at[queued_s > self._until_s + EXPORT_DELAY_S]] = State.SCHEDULED
 
     def _messages(self) -> Array:

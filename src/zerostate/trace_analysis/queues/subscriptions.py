@@ -1,19 +1,23 @@
 """What is known about the consumers of queues: which messages each is owed, and how far it has come."""
 
-import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from functools import cached_property
 from typing import Final, NamedTuple, TypeAlias, final
 
 import numpy as np
 
+from zerostate.trace_analysis.queues.events import BROKERS
 from zerostate.trace_analysis.queues.jobs import Jobs
 from zerostate.trace_analysis.queues.table import Lane
 from zerostate.trace_analysis.reading.columns.arrays import (
     combine,
     largest_of,
     positions_in,
+)
+from zerostate.trace_analysis.reading.columns.backlogs import (
+    RECENT_JOBS,
+    Places,
+    Progress,
 )
 from zerostate.trace_analysis.reading.columns.spans import Array
 
@@ -27,9 +31,6 @@ _IDLE_S: Final = 600
 _MAX_IDLE_CONSUMERS: Final = 10
 """A queue with more that have been idle beside an active one gives each process a consumer group of its own."""
 
-_KEPT_JOBS: Final = 5
-"""Enough to see where the slowest worker is, and that an urgent message is an exception."""
-
 _Taken: TypeAlias = Sequence[tuple[float, float]]
 """When each of the last jobs of a partition started, and when its message was due."""
 
@@ -42,7 +43,7 @@ class Subscription(NamedTuple):
         since_s: When the first message that it took was sent, or 0 once no open one is older.
         has_own_copy: Whether other consumers get the same messages. If not, it competes with them.
         has_overflow: Whether a part of its present backlog is no longer followed.
-        taken: The last jobs of each partition.
+        taken: The last jobs of each broker and partition.
     """
 
     lane: Lane
@@ -50,7 +51,7 @@ class Subscription(NamedTuple):
     since_s: float
     has_own_copy: bool = False
     has_overflow: bool = False
-    taken: Mapping[int, _Taken] = {}
+    taken: Mapping[tuple[int, int], _Taken] = {}
 
 
 @final
@@ -65,28 +66,6 @@ class Pool:
         """The time from which it is owed messages. A new subscriber gets no earlier ones."""
         return self.members[0].since_s if self.members[0].has_own_copy else 0
 
-    @cached_property
-    def _positions_s(self) -> dict[int, tuple[float, float]]:
-        taken = defaultdict[int, list[tuple[float, float]]](list)
-        for member in self.members:
-            for partition, jobs in member.taken.items():
-                taken[partition] += jobs
-        dues_s = {n: [due_s for _, due_s in _last(jobs)] for n, jobs in taken.items()}
-        return {partition: (min(each), max(each)) for partition, each in dues_s.items()}
-
-    def position_s(self, partition: int) -> tuple[float, float]:
-        """Return the earliest and the latest due time of the last jobs of a partition.
-
-        A message whose partition is not known may be in the slowest one.
-        """
-        positions_s = self._positions_s
-        if partition >= 0 and partition in positions_s:
-            return positions_s[partition]
-        if not positions_s or (partition >= 0 and positions_s.keys() != {-1}):
-            return -math.inf, -math.inf
-        earliest_s, latest_s = zip(*positions_s.values(), strict=True)
-        return min(earliest_s), min(latest_s)
-
 
 def updated(
     known: Iterable[Subscription], jobs: Jobs, fates: Array, until_s: float
@@ -100,6 +79,7 @@ def updated(
     examples, _ = combine(jobs.sends, jobs.codes)
     is_shared = is_sent & (np.bincount(jobs.sends[examples] + 1)[jobs.sends + 1] > 1)
     sent, shared = (np.bincount(jobs.codes, each) for each in (is_sent, is_shared))
+    matched = {lanes[code].queue for code in np.flatnonzero(sent).tolist()}
     lasts = largest_of(jobs.codes, fates["started_s"])
     firsts = largest_of(jobs.codes, -fates["sent_s"])
     for code, last_s, since_s in zip(
@@ -108,7 +88,10 @@ def updated(
         fates["sent_s"][firsts].tolist(),
         strict=True,
     ):
-        old = found.get(lanes[code]) or Subscription(lanes[code], last_s, since_s)
+        # If it is far behind another consumer, its messages have been closed by now.
+        is_behind = lanes[code].queue in matched
+        new = Subscription(lanes[code], last_s, since_s, has_own_copy=is_behind)
+        old = found.get(lanes[code], new)
         has_own_copy = bool(2 * shared[code] >= sent[code])
         found[old.lane] = old._replace(
             last_s=max(old.last_s, last_s),
@@ -116,12 +99,12 @@ def updated(
         )
     taken = {lane: dict(each.taken) for lane, each in found.items()}
     rows = fates[is_sent & (fates["started_s"] <= until_s - EXPORT_DELAY_S)]
-    _, groups = combine(rows["lane"], rows["partition"])
-    rows = rows[positions_in(groups, -rows["started_s"], -rows["due_s"]) < _KEPT_JOBS]
-    fields = ["lane", "partition", "started_s", "due_s"]
-    for code, partition, started_s, due_s in rows[fields].tolist():
-        own = taken[lanes[code]]
-        own[partition] = [*own.get(partition, ()), (started_s, due_s)]
+    _, groups = combine(rows["lane"], rows["broker"], rows["partition"])
+    rows = rows[positions_in(groups, -rows["started_s"], -rows["due_s"]) < RECENT_JOBS]
+    fields = ["lane", "broker", "partition", "started_s", "due_s"]
+    for code, broker, partition, started_s, due_s in rows[fields].tolist():
+        own, key = taken[lanes[code]], (broker, partition)
+        own[key] = [*own.get(key, ()), (started_s, due_s)]
     return [each._replace(taken=taken[lane]) for lane, each in found.items()]
 
 
@@ -163,5 +146,38 @@ def pools_of(subscriptions: Iterable[Subscription]) -> list[Pool]:
     return list(map(Pool, pools.values()))
 
 
+def retired_pools(
+    subscriptions: Iterable[Subscription], known: Sequence[Subscription]
+) -> list[Pool]:
+    """Group the consumers that are no longer `known`, unless another takes over their messages."""
+    lanes = {each.lane for each in known}
+    shared = {each.lane.queue for each in known if not each.has_own_copy}
+    latest_first = sorted(subscriptions, key=lambda each: (-each.last_s, each.lane))
+    return pools_of(
+        each
+        for each in latest_first
+        if each.lane not in lanes
+        and (each.has_own_copy or each.lane.queue not in shared)
+    )
+
+
+def places_of(pools: Array, brokers: Array, partitions: Array, due_s: Array) -> Places:
+    """Describe messages, which are in order only within one broker."""
+    return Places(pools.astype(np.int64) * BROKERS + brokers, partitions, due_s)
+
+
+def progress_of(pools: Sequence[Pool]) -> Progress:
+    jobs = [
+        (number, *key, due_s, started_s)
+        for number, pool in enumerate(pools)
+        for member in pool.members
+        for key, own in member.taken.items()
+        for started_s, due_s in own
+    ]
+    *codes, due_s, started_s = np.reshape(jobs, (-1, 5)).T
+    numbers, brokers, partitions = (each.astype(int) for each in codes)
+    return Progress(places_of(numbers, brokers, partitions, due_s), started_s)
+
+
 def _last(jobs: _Taken) -> _Taken:
-    return sorted(set(jobs))[-_KEPT_JOBS:]
+    return sorted(set(jobs))[-RECENT_JOBS:]

@@ -80,6 +80,7 @@ class Shape(NamedTuple):
         may_poll: Whether it is background work if it starts a trace, or a consumer that
             `MessageColumns` may find to be a poll.
         queue: The queue of a send or a consumer, and `cluster` that of its broker.
+        broker: The address to which a send went.
         group: The consumer group.
         batch_size: The number of messages of a send.
     """
@@ -122,6 +123,7 @@ class Shape(NamedTuple):
     is_send: bool = False
     queue: str = ""
     cluster: str = ""
+    broker: str = ""
     group: str = ""
     batch_size: int = 1
 
@@ -254,6 +256,7 @@ class Shape(NamedTuple):
         size = first_of(attributes, message_keys.BATCH_SIZE)[:_MAX_BATCH_DIGITS]
         return self._replace(
             is_send=True,
+            broker=Peer.of(attributes)._replace(service="").name,
             queue=queue_of(attributes),
             cluster=first_of(attributes, message_keys.CLUSTER),
             batch_size=max(int(size), 1) if size.isdecimal() else 1,

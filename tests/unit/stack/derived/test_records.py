@@ -21,7 +21,7 @@ from zerostate.stack.incidents.surveys import _Survey
 from zerostate.trace_analysis.incidents.detector.records import Change
 from zerostate.trace_analysis.incidents.detector.replay import Position
 from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
-from zerostate.trace_analysis.incidents.measure.summaries import CELL, MESSAGE
+from zerostate.trace_analysis.incidents.measure.summaries import CELL
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.templates import TEMPLATES
 from zerostate.trace_analysis.sampling.history import RateHistory
@@ -87,7 +87,7 @@ def test_field_without_a_record_is_an_error():
 
 def layouts():
     """Return the stored names and types of all records, enumerations and arrays."""
-    found = {"CELL": [str(CELL.descr)], "MESSAGE": [str(MESSAGE.descr)]}
+    found = {"CELL": [str(CELL.descr)], "MESSAGE": [str(records.STORED_MESSAGE.descr)]}
 
     def describe(kind):
         if arguments := get_args(kind):

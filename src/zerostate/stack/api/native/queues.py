@@ -29,7 +29,7 @@ from zerostate.stack.queues.schemas import (
 )
 from zerostate.stack.queues.stored import StoredQueues
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.trace_analysis.queues.runs import recurrences
+from zerostate.trace_analysis.queues.runs import last_starts_s, recurrences
 from zerostate.trace_analysis.queues.table import Lane, Table
 from zerostate.trace_analysis.reading.columns.spans import Array
 from zerostate.trace_analysis.reading.service_names import selects, service_names
@@ -39,6 +39,9 @@ MAX_QUEUES: Final = 1_000
 MAX_MESSAGES: Final = 1_000
 _DEFAULT_MESSAGES: Final = 100
 _MAX_NUMBER: Final = 2**31
+
+_CYCLE_MINUTES: Final = 1_440, 7 * 1_440
+"""A pause is planned if the job was in the same one a day or a week earlier."""
 
 _OVERDUE_PERIODS: Final = 1.5
 _MAX_RUN_DELAY_S: Final = 30
@@ -136,7 +139,12 @@ class QueuesApi:
         end_minute = self._minutes(params).stop
         runs, is_complete = await self._queues.runs(end_minute, waits=waits(request))
         end_s = min(end_minute * 60, self._queues.data.now_s())
-        jobs = await asyncio.to_thread(_scheduled_jobs, runs, end_s, params)
+        earlier = {
+            minutes * 60: (await self._queues.runs(before, waits=False))[0]
+            for minutes in _CYCLE_MINUTES
+            if len(runs.rows) and (before := int(end_s // 60) + 1 - minutes) > 0
+        }
+        jobs = await asyncio.to_thread(_scheduled_jobs, runs, earlier, end_s, params)
         return json_response(ScheduledJobs(jobs=jobs, complete=is_complete))
 
 
@@ -173,18 +181,25 @@ def _selection(queue_id: str, minutes: range, params: QueryParams) -> Selection:
 
 
 def _scheduled_jobs(
-    runs: Table, end_s: float, filters: Mapping[str, str]
+    runs: Table, earlier: Mapping[int, Table], end_s: float, filters: Mapping[str, str]
 ) -> list[ScheduledJob]:
+    """`earlier` has the latest runs as they were some seconds before `end_s`."""
+    pauses_s = {cycle_s: last_starts_s(each) for cycle_s, each in earlier.items()}
     names = service_names((each.service, each.namespace) for each in runs.lanes)
     jobs = []
     for lane, period_s, last, last_success in recurrences(runs):
         due_s = last["start_s"] + _OVERDUE_PERIODS * period_s + _MAX_RUN_DELAY_S
+        is_planned = any(
+            abs(last["start_s"] - cycle_s - starts_s[lane]) < min(period_s, cycle_s) / 2
+            for cycle_s, starts_s in pauses_s.items()
+            if lane in starts_s
+        )
         job = ScheduledJob(
             service=names[lane.service, lane.namespace],
             operation=lane.name,
             environment=lane.environment,
             periodNano=round(period_s * NS_PER_S),
-            overdue=bool(due_s < end_s),
+            overdue=bool(due_s < end_s) and not is_planned,
             lastRun=_run(last),
         )
         if last_success is not None:

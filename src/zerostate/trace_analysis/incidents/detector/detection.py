@@ -247,7 +247,7 @@ class _Detector:
         is_nested: bool = False,
     ) -> Change | None:
         since_s, earliest_s = float(self._batch.since_s), -math.inf
-        cells = self._comparable(cells, track)
+        observed, cells = cells, self._comparable(cells, track)
         steps = self._steps(cells)
         if last is not None:
             since_s, earliest_s = max(since_s, last.closed_s), last.progress.last_s
@@ -289,6 +289,7 @@ class _Detector:
             )
             is_continued = is_nested and is_steady_growth(alarm)
             if not is_continued and is_material(alarm):
+                alarm = alarm._replace(missing_share=_missing_share(alarm, observed))
                 return open_change(alarm, limits, self._series, earliest_s)
         return failure and open_change(failure, (HIT, {}), self._series, earliest_s)
 
@@ -361,6 +362,18 @@ class _Detector:
         hits = weights[is_abnormal].sum()
         is_mixture = hits < weights[window["level"] >= significant.level].sum() / 2
         return None if is_mixture or not is_known.any() else (level, limits)
+
+
+def _missing_share(alarm: Alarm, cells: Array) -> float:
+    """Return the share of messages without a delivery during the baseline of an alarm."""
+    if alarm.track.series.signal is not Signal.QUEUE:
+        return 0
+    starts_s = alarm.baseline["start_s"]
+    cells = cells[
+        (cells["start_s"] >= starts_s[0]) & (cells["start_s"] <= starts_s[-1])
+    ]
+    missing = float(cells["weight"][cells["is_timed"] == 0].sum())
+    return missing / (missing + float(alarm.baseline["weight"].sum()))
 
 
 def _checks_by_peer(

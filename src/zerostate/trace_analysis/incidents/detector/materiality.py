@@ -44,6 +44,8 @@ class Alarm(NamedTuple):
 
     Attributes:
         is_aftermath: Whether its track has just recovered from a change.
+        missing_share: The share of the baseline's messages that have no delivery, and are
+            not part of `baseline`.
     """
 
     track: Track
@@ -53,6 +55,7 @@ class Alarm(NamedTuple):
     abnormal: Array
     baseline: Array
     is_aftermath: bool = False
+    missing_share: float = 0
 
     @property
     def step_start_s(self) -> float:

@@ -20,6 +20,7 @@ from zerostate.trace_analysis.incidents.detector.recovery import (
     current_odds,
     has_recovered,
     odds_of,
+    usual_share_of,
 )
 from zerostate.trace_analysis.incidents.detector.replacements import replacement_s
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
@@ -103,7 +104,7 @@ def open_change(
     earliest_s: float,
 ) -> Change:
     """Create the record of a new anomaly, with its likeliest start after `earliest_s`."""
-    track, step_s, _, window, abnormal, baseline, _ = alarm
+    track, step_s, _, window, abnormal, baseline, _, missing = alarm
     level, exceptions = limits
     cells = concatenate([baseline, window])
     is_window = np.arange(len(cells)) >= len(baseline)
@@ -154,6 +155,12 @@ def open_change(
         is_abnormal = cells["level"] >= level
         start_s, share, odds = locate(last_starts_s(cells) >= start_s, is_before)
 
+    # `follow` counts messages without a delivery as abnormal, although some may be usual.
+    if missing:
+        raised, usual_share = (
+            missing + (1 - missing) * each for each in (share, usual_share_of(odds))
+        )
+        odds = odds_of(raised, usual_share, min_rise(track, step_s))
     usual = cells[is_before]
     baseline_s = float(last_starts_s(usual).max() - usual["start_s"].min())
     baseline_s = max(min(baseline_s, thresholds.BASELINE_STEPS * step_s), step_s)

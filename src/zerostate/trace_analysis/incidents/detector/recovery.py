@@ -32,7 +32,9 @@ def current_odds(change: Change, progress: Progress) -> tuple[float, float]:
         return change.odds
     share = _share(change, progress)
     least_rise = min_rise(change.track, change.step_s)
-    abnormal, normal = odds_of(share, _usual_share(change), least_rise)
+    abnormal, normal = odds_of(
+        share, usual_share_of(change.odds, change.unit_weight), least_rise
+    )
     return abnormal / change.unit_weight, normal / change.unit_weight
 
 
@@ -59,9 +61,9 @@ def _share(change: Change, progress: Progress) -> float:
     )
 
 
-def _usual_share(change: Change) -> float:
+def usual_share_of(odds: tuple[float, float], unit_weight: float = 1) -> float:
     """Return the share of abnormal observations in the baseline, by inverting `odds_of`."""
-    gain, loss = (abs(math.expm1(each * change.unit_weight)) for each in change.odds)
+    gain, loss = (abs(math.expm1(each * unit_weight)) for each in odds)
     return loss / (gain + loss)
 
 

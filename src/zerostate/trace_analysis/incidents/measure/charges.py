@@ -70,7 +70,7 @@ CHARGE: Final = np.dtype(
             for name in ("is_background", "lacks_caller", "is_named_by_callee")
         ),
         *((name, "?") for name in ("is_resend", "is_dead_letter", "is_scheduled")),
-        ("due_in_s", "f4"),
+        *(("due_in_s", "f4"), ("partition", "i2")),
     ],
     align=True,
 )

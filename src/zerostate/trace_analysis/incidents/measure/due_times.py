@@ -18,14 +18,3 @@ def scheduled_delays_s(
     distinct, firsts = np.unique(due_keys[order], return_index=True)
     first_s = np.append(due_s[order][firsts], -np.inf)[find(distinct, keys)]
     return np.asarray(np.maximum(first_s - sent_s, 0))
-
-
-def possible_delays_s(delays_s: Array, firsts: Array, ends: Array) -> Array:
-    """Return the longest delay in each non-empty range of consumed messages.
-
-    Often only the consumer records a schedule, so an unconsumed message may have such a delay too.
-    """
-    if not delays_s.any():
-        return np.zeros(len(firsts))
-    bounds = np.column_stack([firsts, ends]).reshape(-1)
-    return np.asarray(np.maximum.reduceat(np.append(delays_s, 0), bounds)[::2])

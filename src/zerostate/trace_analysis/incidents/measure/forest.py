@@ -375,6 +375,8 @@ class _Forest:
         received["message_id"] = self.rows["message_id"][at]
         received["due_in_s"] = self.rows["due_in_s"][at]
         received["is_scheduled"] = np.isfinite(received["due_in_s"])
+        sent["partition"] = self.rows["partition"][messages.sends]
+        received["partition"] = self.rows["partition"][at]
         return sent, received
 
     def _rows(self, at: Array, signal: Signal) -> Array:

@@ -6,20 +6,24 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
-from zerostate.trace_analysis.incidents.measure.due_times import (
-    possible_delays_s,
-    scheduled_delays_s,
-)
+from zerostate.trace_analysis.incidents.measure.due_times import scheduled_delays_s
+from zerostate.trace_analysis.incidents.measure.overdue import Sent, overdue
 from zerostate.trace_analysis.incidents.measure.scales import MAX_LEVEL, WAIT
 from zerostate.trace_analysis.incidents.measure.summaries import (
     CELL,
     DUE,
+    MESSAGE,
     Summary,
     last_starts_s,
     merge_cells,
 )
 from zerostate.trace_analysis.incidents.shared.thresholds import EXPORT_DELAY_S, STEP_S
-from zerostate.trace_analysis.reading.columns.arrays import concatenate, encode
+from zerostate.trace_analysis.reading.columns.arrays import (
+    GroupedTimes,
+    concatenate,
+    encode,
+)
+from zerostate.trace_analysis.reading.columns.backlogs import Places, known_partitions
 from zerostate.trace_analysis.reading.columns.spans import Array, find
 
 MAX_WAIT_S: Final = 180
@@ -34,8 +38,8 @@ _MAX_DELAY_S: Final = MAX_WAIT_S
 _MAX_AGE_S: Final = 3 * MAX_WAIT_S
 """A consumer that starts later after its message was sent is too distant to reveal its schedule."""
 
-_BUSY_RATIO: Final = 4
-"""A consumer is reported only when it has finished, after up to this many usual durations."""
+_MEMORY_S: Final = 3 * MAX_WAIT_S - STEP_S
+"""A partition whose last job is older when a message is judged is no longer known."""
 
 
 def with_queue_cells(
@@ -46,8 +50,8 @@ def with_queue_cells(
     Only minutes that have messages, or have or had waits, are returned. The wait of a
     scheduled message starts when it is due.
 
-    An unconsumed message has `MAX_LEVEL` and no time if it may never have had a traced
-    consumer: it cannot open a change, but keeps one open. Cells of `Signal.RECEIPT` count
+    An unconsumed message that is not `overdue` has `MAX_LEVEL` and no time: it may belong to
+    a stall that began long ago, so it cannot open a change, but keeps one open. Cells of `Signal.RECEIPT` count
     the messages from each operation to each consuming service.
     """
     summary = Summary.join(list(minutes.values()))
@@ -74,19 +78,24 @@ def with_queue_cells(
     activity_s = np.append(0, activity_s[activity_s <= now_s])
     ends_s = activity_s[np.searchsorted(activity_s, sent_s + MAX_WAIT_S) - 1]
 
+    is_taken, jobs = found >= 0, concatenate([receipts, np.zeros(1, MESSAGE)])[found]
+    messages = Sent(
+        Places(sent["series"], known_partitions(sent, jobs, is_taken), sent_s),
+        np.append(received_s, np.nan)[found],
+        jobs["request_time_s"],
+        delays_s,
+    )
+    late, late_waits_s = _overdue(messages, receipts, found, is_stray, ends_s)
+
     cells = np.zeros(len(sent), CELL)
     for name in ("start_s", "series", "weight", "request_time_s"):
         cells[name] = sent[name]
-    cells["count"], cells["calls"], cells["is_timed"] = 1, 1, found >= 0
-    cells["time_s"] = np.where(found >= 0, np.maximum(waits_s, 0), 0)
+    cells["count"], cells["calls"], cells["is_timed"] = 1, 1, is_taken
+    cells["time_s"] = np.where(is_taken, np.maximum(waits_s, 0), 0)
+    cells["time_s"][late], cells["is_timed"][late] = late_waits_s, True
     cells["level"] = WAIT.level(cells["time_s"])
-    strays = receipts["series"][is_stray], received_s[is_stray]
-    by_queue = np.argsort(sent["series"], kind="stable")
-    for at in np.split(by_queue, np.flatnonzero(np.diff(sent["series"][by_queue])) + 1):
-        if (found[at] < 0).any():
-            consumers = receipts.take(found[at][found[at] >= 0])
-            times = sent_s[at], ends_s[at], delays_s[at]
-            cells[at] = _with_unconsumed(cells[at], times, consumers, strays)
+    is_missing = (cells["is_timed"] == 0) & (ends_s - sent_s > EXPORT_DELAY_S)
+    cells["level"][is_missing] = MAX_LEVEL
 
     series = {each: code for code, each in enumerate(summary.series)}
     edges = cells[found >= 0]
@@ -126,51 +135,18 @@ def _edge(queue: Series, consumer: Series) -> Series:
     return Series(*queue[:3], Signal.RECEIPT, consumer.service, consumer.service)
 
 
-def _with_unconsumed(
-    cells: Array,
-    times_s: tuple[Array, Array, Array],
-    consumers: Array,
-    strays: tuple[Array, Array],
-) -> Array:
-    """Set the waiting time of a queue's unconsumed messages, if their consumer is overdue.
-
-    Args:
-        cells: The messages, in the order in which they were due.
-        times_s: When each was due, until when there is telemetry to judge it, and its
-            scheduled delay, if that is known.
-        consumers: The receipts of those that were consumed.
-        strays: The series and times of the receipts of unknown messages.
-    """
-    sent_s, ends_s, delays_s = times_s
-    is_consumed = cells["is_timed"] > 0
-    consumed_s = sent_s[is_consumed]
-    following = np.searchsorted(consumed_s, sent_s)
-    next_s = np.append(consumed_s, np.inf)[following]
-    previous_s = np.append(-np.inf, consumed_s)[following]
-    is_in_pause = np.minimum(next_s, ends_s) - previous_s > MAX_WAIT_S
-    cells["level"][~is_consumed & is_in_pause] = MAX_LEVEL
-    # If a later message was consumed in time, this one's consumer was merely not recorded.
-    taken_s = np.append(consumed_s + cells["time_s"][is_consumed], np.inf)[following]
-    is_waiting = ~is_consumed & (taken_s > sent_s + MAX_WAIT_S)
-    at = np.flatnonzero(is_waiting & (sent_s - previous_s <= 2 * MAX_WAIT_S))
-    last, previous_s = following[at], previous_s[at]
-    first = np.searchsorted(consumed_s, previous_s - MAX_WAIT_S)
-    offered = np.searchsorted(sent_s, previous_s, "right")
-    offered -= np.searchsorted(sent_s, previous_s - MAX_WAIT_S)
-    busy_s = np.append(0, np.cumsum(consumers["request_time_s"], dtype=float))
-    unseen_s = EXPORT_DELAY_S + _BUSY_RATIO * (busy_s[last] - busy_s[first]) / (
-        last - first
-    )
-    possible_s = possible_delays_s(delays_s[is_consumed], first, last)
-    waits_s = ends_s[at] - sent_s[at] - possible_s * (delays_s[at] == 0)
-    is_overdue = (2 * (last - first) >= offered) & (waits_s > unseen_s)
+def _overdue(
+    sent: Sent, receipts: Array, found: Array, is_stray: Array, ends_s: Array
+) -> tuple[Array, Array]:
+    """Return the overdue messages and their waits. `found` has the receipt of each message."""
+    due_s = sent.places.due_s
+    at_s = due_s // STEP_S * STEP_S + MAX_WAIT_S
+    at, waits_s, lasts = overdue(sent, at_s, ends_s, _MEMORY_S)
     # A consumer of unknown messages is sampled independently of its producer.
-    codes = consumers["series"][last - 1]
-    for code in np.unique(codes):
-        stray_s = strays[1][strays[0] == code]
-        bounds = np.searchsorted(stray_s, sent_s[at] + [[-MAX_WAIT_S], [MAX_WAIT_S]])
-        is_overdue &= (codes != code) | (bounds[0] == bounds[1])
-    at = at[is_overdue]
-    cells["time_s"][at], cells["is_timed"][at] = waits_s[is_overdue], True
-    cells["level"][at] = WAIT.level(cells["time_s"][at])
-    return cells
+    strays = receipts[is_stray]
+    counts = GroupedTimes(
+        strays["series"], strays["start_s"] + strays["delay_s"]
+    ).count(
+        receipts["series"][found[lasts]], due_s[at] - MAX_WAIT_S, due_s[at] + MAX_WAIT_S
+    )
+    return at[counts == 0], waits_s[counts == 0]

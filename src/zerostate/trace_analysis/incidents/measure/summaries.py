@@ -72,7 +72,7 @@ MESSAGE: Final = np.dtype(
     [
         *(("span", "<u8"), ("request", "<u8"), ("start_s", "<f8")),
         *((name, "<f4") for name in ("delay_s", "request_time_s", "weight")),
-        ("series", "<i4"),
+        *(("series", "<i4"), ("partition", "<i2")),
     ]
 )
 """The fields of a `CHARGE` of `Signal.QUEUE` or `Signal.RECEIPT` that join the two.
@@ -263,7 +263,7 @@ def summarise(charges: Charges) -> Summary:
     cells["calls_level"][rejected[is_denial[steps["label"][rejected]]]] = DENIED
     cells = concatenate([cells, cells_of(requests), cells_of(orphans)])
     messages = np.zeros(np.count_nonzero(is_message), MESSAGE)
-    for name in ("span", "request", "start_s", "request_time_s", "weight", "series"):
+    for name in set(MESSAGE.names or ()) - {"delay_s"}:
         messages[name] = rows[name][is_message]
     messages["delay_s"] = messages["start_s"] - rows["request_start_s"][is_message]
     messages["start_s"] = rows["request_start_s"][is_message]

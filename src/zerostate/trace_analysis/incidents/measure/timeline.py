@@ -15,13 +15,11 @@ from zerostate.trace_analysis.incidents.measure.charges import (
     is_running,
 )
 from zerostate.trace_analysis.incidents.measure.due_times import scheduled_delays_s
+from zerostate.trace_analysis.incidents.measure.overdue import Sent, overdue
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track, tracks_of
-from zerostate.trace_analysis.incidents.shared.thresholds import (
-    EXPORT_DELAY_S,
-    MIN_AFFECTED,
-)
 from zerostate.trace_analysis.labels.peer_names import distinct_name
 from zerostate.trace_analysis.reading.columns.arrays import concatenate, encode
+from zerostate.trace_analysis.reading.columns.backlogs import Places, known_partitions
 from zerostate.trace_analysis.reading.columns.spans import Array, by_start, find
 from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin
 from zerostate.trace_analysis.reading.service_names import service_names
@@ -257,29 +255,19 @@ class Timeline:
         # Of several deliveries of a message, the first ends its wait.
         receipts = receipts[np.argsort(rows["start_s"][receipts], kind="stable")]
         keys, firsts = np.unique(rows["span"][receipts], return_index=True)
-        messages, found = self.of_signal(Signal.QUEUE), np.empty(len(rows), int)
-        found[messages] = find(keys, rows["span"][messages])
-        for code in np.unique(rows["series"][messages]).tolist():
-            sent, at = self.of(code), found[self.indexes(code)]
-            consumed = np.flatnonzero(at >= 0)
-            consumers = rows.take(receipts[firsts[at[consumed]]])
-            sent["time_s"] = np.nan
-            waits_s = consumers["start_s"] - sent["start_s"][consumed]
-            sent["time_s"][consumed] = np.maximum(waits_s, 0)
-            sent["callee"][consumed] = consumers["origin"]
-            if self.is_continuous and len(consumed):
-                waiting = sent[consumed[-1] + 1 :]
-                share = len(consumed) / (consumed[-1] + 1)
-                # Messages are overdue once several should have been consumed, at the usual share.
-                if len(waiting) * share >= MIN_AFFECTED:
-                    # A consumer is reported only after it has finished.
-                    unseen_s = EXPORT_DELAY_S + consumers["request_time_s"].max()
-                    # Often only the consumer records a schedule.
-                    own_s = delays_s[self.indexes(code)]
-                    is_unknown = own_s[consumed[-1] + 1 :] == 0
-                    waits_s = self.end_s - waiting["start_s"]
-                    waits_s -= own_s[consumed].max() * is_unknown
-                    waiting["time_s"] = np.where(waits_s > unseen_s, waits_s, np.nan)
+        at = self.of_signal(Signal.QUEUE)
+        found = np.append(receipts[firsts], -1)[find(keys, rows["span"][at])]
+        sent, jobs, is_taken = rows.take(at), rows.take(found), found >= 0
+        started_s = np.where(is_taken, jobs["start_s"], np.nan)
+        rows["time_s"][at] = np.maximum(started_s - sent["start_s"], 0)
+        rows["callee"][at[is_taken]] = jobs["origin"][is_taken]
+        if self.is_continuous:
+            partitions = known_partitions(sent, jobs, is_taken)
+            places = Places(sent["series"], partitions, sent["start_s"])
+            messages = Sent(places, started_s, jobs["request_time_s"], delays_s[at])
+            ends_s = np.full(len(at), self.end_s)
+            late = overdue(messages, ends_s, ends_s)
+            rows["time_s"][at[late.at]] = late.waits_s
 
 
 def field_of(timeline: Timeline, field: str, origins: Array) -> Array:

@@ -1,7 +1,7 @@
 """Operations on groups of rows in NumPy arrays."""
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import Final, TypeVar
+from typing import Final, TypeVar, final
 
 import numpy as np
 
@@ -82,3 +82,35 @@ def positions_in(groups: Array, *sort_keys: Array) -> Array:
     sizes, positions = np.bincount(groups), np.empty_like(order)
     positions[order] = np.arange(len(order)) - np.repeat(sizes.cumsum() - sizes, sizes)
     return positions
+
+
+@final
+class GroupedTimes:
+    """An index of times by group.
+
+    Attributes:
+        order: The rows, sorted by group and time.
+    """
+
+    def __init__(self, groups: Array, times_s: Array) -> None:
+        self.order: Final = np.lexsort((times_s, groups))
+        self._pairs = _pairs(groups[self.order], times_s[self.order])
+
+    def between(
+        self, groups: Array, first_s: Array | float, last_s: Array | float
+    ) -> tuple[Array, Array]:
+        """Return the bounds in `order` of each group's rows in an inclusive range."""
+        first = np.searchsorted(self._pairs, _pairs(groups, first_s))
+        end = np.searchsorted(self._pairs, _pairs(groups, last_s), "right")
+        return first, np.maximum(end, first)
+
+    def count(self, groups: Array, first_s: Array, last_s: Array) -> Array:
+        first, end = self.between(groups, first_s, last_s)
+        return np.asarray(end - first)
+
+
+def _pairs(groups: Array, times_s: Array | float) -> Array:
+    """NumPy orders complex numbers by their real part first, and much faster than records."""
+    pairs = groups.astype(complex)
+    pairs.imag = times_s
+    return pairs

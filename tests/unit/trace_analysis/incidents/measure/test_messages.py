@@ -141,13 +141,58 @@ def test_unconsumed_message_has_a_wait_only_if_it_is_overdue(spans, end_s, wait_
     assert mean_s == pytest.approx(wait_s or 0, abs=2.1)
 
 
-@pytest.mark.parametrize(("first_s", "is_lost"), [(600, False), (300, True)])
-def test_message_in_a_long_pause_of_its_consumer_keeps_a_change_open(first_s, is_lost):
+@pytest.mark.parametrize("first_s", [600, 300])
+def test_message_without_a_delivery_keeps_a_change_open(first_s):
     spans = _queue(lambda at: [] if first_s <= at < 750 else [0.01], 800)
 
     [cell] = _cells(spans, 800, 700)
 
-    assert (cell["is_timed"], cell["level"] == MAX_LEVEL) == (0, is_lost)
+    assert (cell["is_timed"], cell["level"]) == (0, MAX_LEVEL)
+
+
+def test_backlog_ends_although_some_deliveries_are_never_recorded():
+    def waits_of(at):
+        return [] if at % 6 == 0 else [20 if 300 <= at < 400 else 0.01]
+
+    [incident] = _queue(waits_of, 900).incidents(900)
+
+    assert brief(incident).status == "recovered"
+    assert brief(incident).end_s == pytest.approx(420, abs=15)
+
+
+def _topic(is_consumed, end_s, partitions=4, *, is_recorded=False):
+    """Send two messages per second, to each partition in turn."""
+    spans = Recording()
+    for number in range(2 * end_s):
+        at, partition = number / 2, number % partitions
+        facts = {"messaging.destination.partition.id": str(partition)}
+        fields = {
+            "kind": SpanKind.PRODUCER,
+            "facts": JOBS | (facts if is_recorded else {}),
+        }
+        sent = spans.add(
+            "web send", at, 0.001, parent=spans.add("web POST", at), **fields
+        )
+        if is_consumed(at, partition):
+            fields = {"parent": sent, "kind": SpanKind.CONSUMER, "facts": facts}
+            spans.add("worker job", at + 0.01, 0.01, **fields)
+    return spans
+
+
+@pytest.mark.parametrize("is_recorded", [False, True])
+@pytest.mark.parametrize("end_s", [340, 1_500])
+def test_stalled_partition_is_an_incident_while_it_lasts(end_s, is_recorded):
+    spans = _topic(lambda at, n: at < 300 or n > 0, end_s, is_recorded=is_recorded)
+
+    [incident] = spans.incidents(end_s)
+
+    assert brief(incident)[1:4] == ("ongoing", 300, None)
+
+
+def test_quiet_partition_does_not_turn_lost_deliveries_into_a_backlog():
+    spans = _topic(lambda at, _: not 400 <= at < 420, 560, partitions=100)
+
+    assert spans.incidents(560) == []
 
 
 def test_consumer_without_messages_is_not_silent():
