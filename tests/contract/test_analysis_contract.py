@@ -220,6 +220,22 @@ def test_sample_has_the_traces_of_lowest_rank_in_the_range(query_store):
     ]
 
 
+def test_sample_of_spans_follows_the_sample_of_traces(query_store):
+    spans = [span(n, number, start_ms=n) for n in range(1, 31) for number in (3, 1, 2)]
+    selected = SpanRange(None, T0_NS, _END_NS)
+
+    async def samples(reader):
+        return (
+            await reader.analysis.sampled_traces(selected, 4),
+            await reader.analysis.sampled_spans(selected, 10),
+        )
+
+    traces, ids = query_store([batch(of_service("web", *spans))], samples)
+
+    numbers = [number.to_bytes(8) for number in (1, 2, 3)]
+    assert ids == [(key, each) for key in traces.trace_ids for each in numbers][:10]
+
+
 def test_titles_have_route_of_backend_and_status_of_root(query_store):
     def proxy(trace, status):
         values = {"http.method": "GET", "url.path": "/b/7", "http.status_code": status}

@@ -43,7 +43,7 @@ def _diagnose(with_store, spans, condition="", logs=b"", metrics=b""):
             body = await IncidentListing(evaluator).incidents(times_ns)
         [incident] = body["incidents"]
         selected = SpanRange(parse(f"{{ {condition} }}").root.condition, *times_ns)
-        matches = await reader.samples.matches(selected, len(TIMES))
+        matches = await reader.analysis.sampled_spans(selected, len(TIMES))
         return incident["reasons"], len(matches)
 
     return with_store(scenario)

@@ -80,6 +80,13 @@ class PlainAnalysis:
         ids = sorted({row.span.trace_id for row in page.spans}, key=sample_rank)
         return Sample(ids[:limit], max(1, len(ids) / limit))
 
+    async def sampled_spans(
+        self, spans: SpanRange, limit: int
+    ) -> list[tuple[bytes, bytes]]:
+        page = await self._reader.find_spans(spans.query(_MAX_SAMPLED_SPANS))
+        ids = ((row.span.trace_id, row.span.span_id) for row in page.spans)
+        return sorted(ids, key=lambda each: (sample_rank(each[0]), each[1]))[:limit]
+
     async def sizes(self, trace_ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
         return {
             key: TraceSize(

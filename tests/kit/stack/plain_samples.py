@@ -103,10 +103,6 @@ class PlainSamples:
         spans = SpanRange(condition_of(message_spans(names)), first_ns, last_ns)
         return await asyncio.to_thread(columns_of, await self._find(spans))
 
-    async def matches(self, spans: SpanRange, limit: int) -> list[tuple[bytes, bytes]]:
-        ids = ((row.span.trace_id, row.span.span_id) for row in await self._find(spans))
-        return sorted(ids, key=lambda each: (each[0][-2:], *each))[:limit]
-
     async def of_traces(self, trace_ids: Sequence[bytes]) -> Spans:
         traces = [await self._reader.trace(key) for key in trace_ids]
         rows = (row for trace in traces if trace for row in trace.spans)

@@ -15,11 +15,11 @@ from zerostate.stack.selection.fitting import fitting_records, within_budget
 from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import LogQuery, LogReader, Reader
-from zerostate.stack.store.capabilities.analysis import SpanRange, TraceSize
+from zerostate.stack.store.capabilities.analysis import TraceSize
 from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.metrics.store import MetricStore
 from zerostate.stack.store.model.attribute_text import attribute_text
-from zerostate.stack.traceql.syntax import Filter, is_span_level
+from zerostate.stack.traceql.syntax import Filter
 from zerostate.trace_analysis.incidents.attribution import (
     Attribution,
     attribute,
@@ -37,7 +37,6 @@ from zerostate.units import NS_PER_S
 
 MAX_SAMPLED_SPANS: Final = 50_000
 MAX_LOGS: Final = 10_000
-_MAX_MATCHES: Final = 5_000
 _MAX_TRACES: Final = 500
 
 _MIN_SUMMARY_EVIDENCE: Final = 8.0
@@ -112,7 +111,7 @@ async def _samples(reader: Reader, sets: tuple[SpanSet, SpanSet]) -> list[Spans]
     """Return a sample of each set's spans, with their descendants."""
     if all(each.spans == Filter(None) for each in sets):
         return [await _whole_traces(reader, each) for each in sets]
-    matches = [await _matches(reader, each) for each in sets]
+    matches = [(await each.sampled_ids(reader))[0] for each in sets]
     # One read for both sets, which are usually stored together.
     chosen = await _fitting_traces(reader, *matches)
     traces = await reader.samples.of_traces(list(chosen[0] | chosen[1]))
@@ -127,21 +126,11 @@ async def _samples(reader: Reader, sets: tuple[SpanSet, SpanSet]) -> list[Spans]
 async def _whole_traces(reader: Reader, spans: SpanSet) -> Spans:
     samples = reader.samples
     if spans.sample:
-        [chosen] = await _fitting_traces(reader, await _matches(reader, spans))
+        ids, _ = await spans.sampled_ids(reader)
+        [chosen] = await _fitting_traces(reader, ids)
         return await samples.of_traces(list(chosen))
     buckets = BUCKETS >> (spans.size // MAX_SAMPLED_SPANS).bit_length()
     return await samples.of_range(spans.times[0], spans.times[1] - 1, max(1, buckets))
-
-
-async def _matches(reader: Reader, spans: SpanSet) -> list[tuple[bytes, bytes]]:
-    query = spans.spans
-    if spans.sample:
-        return [(each.trace_id, each.span_id) for each in spans.sample]
-    if isinstance(query, Filter) and is_span_level(query.condition):
-        selected = SpanRange(query.condition, spans.times[0], spans.times[1] - 1)
-        return await reader.samples.matches(selected, _MAX_MATCHES)
-    page = await reader.find_spans(spans.newest(_MAX_TRACES))
-    return [(row.span.trace_id, row.span.span_id) for row in page.spans]
 
 
 async def _fitting_traces(

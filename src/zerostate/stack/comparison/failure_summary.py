@@ -13,9 +13,6 @@ from zerostate.stack.store import LogReader, Reader
 MAX_DIAGNOSED_TRACES: Final = 60
 """Sample size; a trace may cost one log query."""
 
-_MAX_CANDIDATES: Final = 1_000
-"""Number of most recent spans from whose traces the sample is drawn at even intervals."""
-
 _MAX_CAUSES: Final = 2
 _MIN_TRACES: Final = 3
 """Minimum number of traces for a cause to be a pattern."""
@@ -31,11 +28,8 @@ async def summarise_failures(
     reader: Reader, logs: LogReader | None, failed: SpanSet
 ) -> FailureSummary | None:
     """Describe the most frequent causes among the traces of the `failed` spans."""
-    ids, is_sample = list(dict.fromkeys(each.trace_id for each in failed.sample)), True
-    if not ids:
-        page = await reader.find_spans(failed.newest(_MAX_CANDIDATES))
-        ids = list(dict.fromkeys(row.span.trace_id for row in page.spans))
-        is_sample = page.is_partial or len(page.spans) == _MAX_CANDIDATES
+    spans, is_complete = await failed.sampled_ids(reader)
+    ids = list(dict.fromkeys(trace_id for trace_id, _ in spans))
     size = min(len(ids), MAX_DIAGNOSED_TRACES)
     sample = [ids[index * len(ids) // size] for index in range(size)]
     diagnoser = ErrorDiagnoser(logs, reader)
@@ -54,8 +48,7 @@ async def summarise_failures(
     ]
     if not parts:
         return None
-    is_sample = is_sample or total < len(ids)
-    amount = f"a sample of {total}" if is_sample else str(total)
+    amount = str(total) if is_complete and total == len(ids) else f"a sample of {total}"
     text = f"Of {amount} traces with errors: {'; '.join(parts)}."
     return FailureSummary(text, len(ranked[0]) / total)
 

@@ -1,16 +1,25 @@
 """The spans that match a query in a time range, and the queries about them."""
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.store import Reader, SeriesPage, SeriesQuery, TraceQuery
+from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.model.records import SampledSpan
 from zerostate.stack.traceql.syntax import (
     Compare,
+    Filter,
     MetricsFunction,
     SeriesExpression,
     SpansetExpression,
+    is_span_level,
 )
+
+_MAX_SAMPLED_SPANS: Final = 5_000
+"""Enough for several spans in each of the few hundred traces that an analysis loads."""
+
+_MAX_NEWEST_SPANS: Final = 1_000
+"""These are loaded, which costs more than reading their ids."""
 
 
 class SpanSet(NamedTuple):
@@ -31,6 +40,26 @@ class SpanSet(NamedTuple):
             start_max_ns=self.times[1] - 1,
             limit=limit,
         )
+
+    async def sampled_ids(
+        self, reader: Reader
+    ) -> tuple[list[tuple[bytes, bytes]], bool]:
+        """Return the trace and span ids of a sample, and whether it is known to have every span.
+
+        A query that needs whole traces yields its newest spans, since it would load all others.
+
+        Raises:
+            QueryDeadlineError: The query timed out.
+        """
+        if self.sample:
+            return [(each.trace_id, each.span_id) for each in self.sample], False
+        if isinstance(self.spans, Filter) and is_span_level(self.spans.condition):
+            spans = SpanRange(self.spans.condition, self.times[0], self.times[1] - 1)
+            ids = await reader.analysis.sampled_spans(spans, _MAX_SAMPLED_SPANS)
+            return ids, len(ids) < _MAX_SAMPLED_SPANS
+        page = await reader.find_spans(self.newest(_MAX_NEWEST_SPANS))
+        ids = [(row.span.trace_id, row.span.span_id) for row in page.spans]
+        return ids, len(ids) < _MAX_NEWEST_SPANS and not page.is_partial
 
     async def totals(
         self,

@@ -84,6 +84,15 @@ class Analysis(Protocol):
         the time range moves. It is empty on timeout.
         """
 
+    async def sampled_spans(
+        self, spans: SpanRange, limit: int
+    ) -> list[tuple[bytes, bytes]]:
+        """Return the trace and span ids of up to `limit` of `spans`, in the order of `sampled_traces`.
+
+        Raises:
+            QueryDeadlineError: The query timed out.
+        """
+
     async def sizes(self, trace_ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
         """Return the sizes of the stored traces among `trace_ids`."""
 

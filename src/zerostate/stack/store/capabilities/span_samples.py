@@ -4,7 +4,6 @@ from collections.abc import Mapping, Sequence
 from typing import Final, Protocol
 
 from zerostate.stack.store.aggregates.failure_shapes import FailedTraces
-from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.window_sample import (
     BUCKET_BITS,
 )
@@ -60,9 +59,6 @@ class SpanSamples(Protocol):
         self, first_ns: int, last_ns: int, names: Sequence[str]
     ) -> Spans:
         """Return the `message_spans` that start in a range."""
-
-    async def matches(self, spans: SpanRange, limit: int) -> list[tuple[bytes, bytes]]:
-        """Return the trace and span ids of `spans`, by the end of the trace id."""
 
     async def of_traces(self, trace_ids: Sequence[bytes]) -> Spans:
         """Return all spans of the traces."""

@@ -26,7 +26,6 @@ from zerostate.stack.store.queries.span_facts import (
     distinct_rows,
 )
 from zerostate.stack.store.queries.span_samples import (
-    BUCKET,
     MAX_SAMPLED_SPANS,
     check_sample_size,
     convert,
@@ -37,6 +36,9 @@ from zerostate.trace_analysis.reading.columns.spans import Spans
 from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin
 
 _RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in each)
+
+_BUCKET: Final = "substring(hex(trace_id), 29, 4)"
+"""The SQL of a trace's sampling bucket, as four hexadecimal digits."""
 
 _EVENT_COLUMNS: Final = {
     key: f"event{number}"
@@ -121,7 +123,7 @@ def _table(selection: Readable, buckets: int, factor: str) -> pa.Table:
 def _query(buckets: int, factor: str) -> tuple[exp.Select, pa.Schema]:
     fields = _FIELDS | ({factor: pa.float64()} if factor else {})
     message = f"CASE WHEN status = {int(StatusCode.ERROR)} THEN status_text END"
-    where = f"WHERE {BUCKET} < '{buckets:04X}'" if buckets < BUCKETS else ""
+    where = f"WHERE {_BUCKET} < '{buckets:04X}'" if buckets < BUCKETS else ""
     limit = "" if factor else f"LIMIT {MAX_SAMPLED_SPANS + 1}"
     columns = f"{', '.join(fields)}, {message} AS status_message"
     text = f"SELECT {columns} FROM {SPANS} {where} {limit}"  # noqa: S608  # our own names

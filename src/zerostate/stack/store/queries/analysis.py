@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from time import monotonic
-from typing import Final, Protocol, TypeVar, final
+from typing import Any, Final, Protocol, TypeVar, final
 
 import numpy as np
 import pyarrow as pa
@@ -54,11 +54,6 @@ _Result = TypeVar("_Result")
 _SIZES: Final = (
     select("trace_id", "count(*)", "sum(duration_ns)").from_(SPANS).group_by("trace_id")
 )
-_SAMPLE: Final = (
-    select("trace_id", "count(*) OVER ()")
-    .from_(select("trace_id").distinct().from_(SPANS).subquery("traces"))
-    .order_by("md5(hex(trace_id))")
-)
 _SAMPLE_TIMEOUT_S: Final = 10
 _HISTOGRAMS: Final = f"""
     SELECT is_met, floor(ln(lasted + 1) / ln(2) * {BUCKETS_PER_OCTAVE}) AS bucket,
@@ -88,10 +83,22 @@ class SqlAnalysis:
         return await self._run(partial(_newest_traces, spans.query(limit)))
 
     async def sampled_traces(self, spans: SpanRange, limit: int) -> Sample:
-        with suppress(QueryDeadlineError, TooManySpansError):
-            return await self._run(partial(_sample, spans, limit))
-        report_timeout()
-        return Sample([], math.inf)
+        traces = select("trace_id").distinct().from_(SPANS).subquery("traces")
+        counted = select("trace_id", "count(*) OVER ()").from_(traces)
+        try:
+            rows = await self._run(
+                partial(_sample, spans, counted, limit, _SAMPLE_TIMEOUT_S)
+            )
+        except (QueryDeadlineError, TooManySpansError):
+            report_timeout()
+            return Sample([], math.inf)
+        return Sample([key for key, _ in rows], rows[0][1] / len(rows) if rows else 1)
+
+    async def sampled_spans(
+        self, spans: SpanRange, limit: int
+    ) -> list[tuple[bytes, bytes]]:
+        ids = select("trace_id", "span_id").from_(SPANS)
+        return await self._run(partial(_sample, spans, ids, limit, DEFAULT_TIMEOUT_S))
 
     async def sizes(self, trace_ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
         def measure(stored: BackendSnapshot) -> dict[bytes, TraceSize]:
@@ -161,11 +168,18 @@ def _newest_traces(query: TraceQuery, snapshot: BackendSnapshot) -> list[bytes]:
     return list(newest)
 
 
-def _sample(spans: SpanRange, limit: int, snapshot: BackendSnapshot) -> Sample:
-    snapshot = snapshot.with_deadline(monotonic() + _SAMPLE_TIMEOUT_S)
+def _sample(
+    spans: SpanRange,
+    statement: exp.Select,
+    limit: int,
+    timeout_s: float,
+    snapshot: BackendSnapshot,
+) -> list[tuple[Any, ...]]:
+    """Return the rows of a statement whose trace ids have the lowest hashes."""
+    snapshot = snapshot.with_deadline(monotonic() + timeout_s)
     found = snapshot.select_range(spans.first_ns, spans.last_ns, spans.condition)
-    rows = found.rows(_SAMPLE.limit(limit))
-    return Sample([key for key, _ in rows], rows[0][1] / len(rows) if rows else 1)
+    # The second column orders the rows of one trace.
+    return found.rows(statement.order_by("md5(hex(trace_id))", "2").limit(limit))
 
 
 def _traces(

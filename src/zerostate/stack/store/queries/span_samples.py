@@ -9,7 +9,6 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-from sqlglot import exp, parse_one
 
 from zerostate._base.caches import memoise
 from zerostate.errors import QueryDeadlineError
@@ -19,14 +18,12 @@ from zerostate.stack.store.aggregates.failure_shapes import (
     FailedTraces,
     merge_failed_traces,
 )
-from zerostate.stack.store.capabilities.analysis import SpanRange
 from zerostate.stack.store.capabilities.window_sample import (
     id_columns,
 )
 from zerostate.stack.store.context.urgent_reads import URGENT_TIMEOUT_S, is_urgent
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.queries.backend import (
-    SPANS,
     BackendSelection,
     BackendSnapshot,
     TooManySpansError,
@@ -66,9 +63,6 @@ _SHAPE_CACHE_BYTES: Final = 4 * 10**6
 
 _MAX_CACHED_SHAPES: Final = 2_000
 """About as many as fit. More would only evict each other, at twice the cost of reading them."""
-
-BUCKET: Final = "substring(hex(trace_id), 29, 4)"
-"""The SQL of a trace's sampling bucket, as four hexadecimal digits."""
 
 _Result = TypeVar("_Result")
 
@@ -120,19 +114,6 @@ class SqlSamples(ABC):
         names: Sequence[str],
         snapshot: BackendSnapshot,
     ) -> Spans: ...
-
-    async def matches(self, spans: SpanRange, limit: int) -> list[tuple[bytes, bytes]]:
-        statement = parse_one(
-            f"SELECT trace_id, span_id FROM {SPANS}"  # noqa: S608  # our own names
-            f" ORDER BY {BUCKET}, trace_id, span_id LIMIT {limit}",
-            dialect="duckdb",
-            into=exp.Select,
-        )
-        return await self._query(
-            lambda each: each.select_range(
-                spans.first_ns, spans.last_ns, spans.condition
-            ).rows(statement)
-        )
 
     async def of_traces(self, trace_ids: Sequence[bytes]) -> Spans:
         if not trace_ids:
