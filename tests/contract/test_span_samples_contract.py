@@ -216,6 +216,18 @@ def test_of_window_cuts_a_huge_trace_and_leaves_the_others_alone(query_store, ot
     assert _contents(found) == expected
 
 
+def test_range_has_the_traces_of_the_first_buckets(query_store):
+    starts_ms = {1: 0, 255: 1, 256: 1, 2**16 + 2: 2, 3: 3}
+    spans = [span(number, 1, start_ms=at) for number, at in starts_ms.items()]
+
+    found = query_store(
+        [batch(of_service("api", *spans))],
+        lambda reader: reader.samples.of_range(T0_NS + 10**6, T0_NS + 2 * 10**6, 256),
+    )
+
+    assert sorted(found.rows["trace_low"].tolist()) == [255, 2**16 + 2]
+
+
 def test_reads_pass_the_status_of_every_span(query_store, monkeypatch):
     def status_as_name(sent):
         name, kind, attributes, *_ = sent

@@ -9,7 +9,6 @@ from sqlglot import exp, select
 
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.otlp.model import UNKNOWN_SERVICE
-from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.clickhouse.client import Client
 from zerostate.stack.store.clickhouse.conditions import (
     started_between,
@@ -24,7 +23,7 @@ from zerostate.stack.store.clickhouse.fields import (
 from zerostate.stack.store.clickhouse.intervals import Intervals
 from zerostate.stack.store.clickhouse.long_conditions import compile_condition
 from zerostate.stack.store.clickhouse.schema import TRACES, Schema
-from zerostate.stack.store.clickhouse.span_reading import sampled_spans
+from zerostate.stack.store.clickhouse.span_reading import read_spans
 from zerostate.stack.store.model.records import (
     END_OF_TIME_NS,
 )
@@ -134,7 +133,7 @@ class ClickHouseSelection:
         return replace(self, reach_ns=(first_ns, last_ns))
 
     def analysed_traces(self) -> Spans:
-        return sampled_spans(replace(self, condition=self._of_traces), BUCKETS)
+        return read_spans(replace(self, condition=self._of_traces))
 
     def complete_traces(self, columns: Columns) -> pa.Table:
         condition = to_clickhouse_sql(self.condition)

@@ -14,7 +14,6 @@ import pyarrow.compute as pc
 from sqlglot import exp, parse_one
 
 from zerostate.stack.otlp import StatusCode
-from zerostate.stack.store.capabilities.span_samples import BUCKETS
 from zerostate.stack.store.clickhouse.fields import MAPS
 from zerostate.stack.store.queries.backend import SPANS, Columns
 from zerostate.stack.store.queries.expressions import Column
@@ -36,9 +35,6 @@ from zerostate.trace_analysis.reading.columns.spans import Spans
 from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin
 
 _RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in each)
-
-_BUCKET: Final = "substring(hex(trace_id), 29, 4)"
-"""The SQL of a trace's sampling bucket, as four hexadecimal digits."""
 
 _EVENT_COLUMNS: Final = {
     key: f"event{number}"
@@ -97,36 +93,27 @@ _ARRAYS: Final = _arrays_sql(
 ) + _arrays_sql("resource", MAPS[Scope.RESOURCE], _RESOURCE_KEYS)
 
 
-def sampled_spans(selection: Readable, buckets: int) -> Spans:
-    """Read the spans of the traces in the first `buckets`.
+def read_spans(selection: Readable, factor: str = "") -> Spans:
+    """Read the spans of a selection, and multiply their weights by its column `factor`, if any.
 
     Raises:
-        TooManySpansError: They are too many.
+        TooManySpansError: They are too many. With a `factor`, the sample has its own limits.
     """
-    table = _table(selection, buckets, "")
+    statement, schema = _query(factor)
+    table = selection.table(statement, _COLUMNS, schema, _ARRAYS)
+    if factor:
+        return _spans_of(table, pc.multiply(table["span_weight"], table[factor]))
     check_sample_size(len(table))
     return _spans_of(table, table["span_weight"])
 
 
-def weighted_spans(selection: Readable, factor: str) -> Spans:
-    """Read all spans of a selection, and multiply their weights by its column `factor`."""
-    table = _table(selection, BUCKETS, factor)
-    return _spans_of(table, pc.multiply(table["span_weight"], table[factor]))
-
-
-def _table(selection: Readable, buckets: int, factor: str) -> pa.Table:
-    statement, schema = _query(buckets, factor)
-    return selection.table(statement, _COLUMNS, schema, _ARRAYS)
-
-
 @cache
-def _query(buckets: int, factor: str) -> tuple[exp.Select, pa.Schema]:
+def _query(factor: str) -> tuple[exp.Select, pa.Schema]:
     fields = _FIELDS | ({factor: pa.float64()} if factor else {})
     message = f"CASE WHEN status = {int(StatusCode.ERROR)} THEN status_text END"
-    where = f"WHERE {_BUCKET} < '{buckets:04X}'" if buckets < BUCKETS else ""
     limit = "" if factor else f"LIMIT {MAX_SAMPLED_SPANS + 1}"
     columns = f"{', '.join(fields)}, {message} AS status_message"
-    text = f"SELECT {columns} FROM {SPANS} {where} {limit}"  # noqa: S608  # our own names
+    text = f"SELECT {columns} FROM {SPANS} {limit}"  # noqa: S608  # our own names
     schema = pa.schema(fields | {"status_message": pa.string()})
     return parse_one(text, dialect="duckdb", into=exp.Select), schema
 

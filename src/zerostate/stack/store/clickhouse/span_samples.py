@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from threading import Lock
 from time import monotonic
-from typing import TYPE_CHECKING, Final, cast, final
+from typing import Final, cast, final
 
 import pyarrow as pa
 from sqlglot import exp
@@ -27,18 +27,15 @@ from zerostate.stack.store.clickhouse.intervals import (
 from zerostate.stack.store.clickhouse.metrics import FAILED, MINUTE
 from zerostate.stack.store.clickhouse.minutes import SETTLE_S
 from zerostate.stack.store.clickhouse.schema import TRACES
-from zerostate.stack.store.clickhouse.span_reading import sampled_spans, weighted_spans
+from zerostate.stack.store.clickhouse.span_reading import read_spans
 from zerostate.stack.store.clickhouse.table import ClickHouseBackend
 from zerostate.stack.store.clickhouse.views import MINUTES
-from zerostate.stack.store.queries.backend import BackendSelection, BackendSnapshot
+from zerostate.stack.store.queries.backend import BackendSnapshot
 from zerostate.stack.store.queries.span_samples import Run, SqlSamples
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.trace_analysis.reading.columns.spans import Spans
 from zerostate.trace_analysis.reading.roles import ID_IN_NAME
 from zerostate.trace_analysis.reading.signs import Sign
-
-if TYPE_CHECKING:
-    from zerostate.stack.store.clickhouse.selection import ClickHouseSelection
 
 _RECOUNTED_ROWS_PER_S: Final = 10**6
 """Limits how often the entire table is counted. The server is about 100 times as fast."""
@@ -115,13 +112,16 @@ class ClickHouseSamples(SqlSamples):
         self, trace_ids: Sequence[bytes], snapshot: BackendSnapshot
     ) -> Spans:
         backend = cast("ClickHouseBackend", snapshot)
-        return sampled_spans(backend.of_traces(trace_ids), BUCKETS)
+        return read_spans(backend.of_traces(trace_ids))
 
     @override
-    def read(
-        self, selection: BackendSelection, _times: tuple[int, int], buckets: int, /
+    def read_range(
+        self, first_ns: int, last_ns: int, buckets: int, snapshot: BackendSnapshot
     ) -> Spans:
-        return sampled_spans(cast("ClickHouseSelection", selection), buckets)
+        backend = cast("ClickHouseBackend", snapshot)
+        spans = backend.select_range(first_ns, last_ns, None)
+        is_sampled = exp.Var(this=f"{_bucket_sql('TraceId')} < {buckets}")
+        return read_spans(replace(spans, condition=spans.condition.and_(is_sampled)))
 
     @override
     def read_messages(
@@ -131,10 +131,9 @@ class ClickHouseSamples(SqlSamples):
         names: Sequence[str],
         snapshot: BackendSnapshot,
     ) -> Spans:
-        spans = snapshot.select_range(
-            first_ns, last_ns, condition_of(message_spans(names))
-        )
-        return sampled_spans(cast("ClickHouseSelection", spans), BUCKETS)
+        backend = cast("ClickHouseBackend", snapshot)
+        is_message = condition_of(message_spans(names))
+        return read_spans(backend.select_range(first_ns, last_ns, is_message))
 
     @override
     def read_window(
@@ -171,7 +170,7 @@ class ClickHouseSamples(SqlSamples):
             extra=f", {factor} AS sample_factor",
         )
         steps_s = sorted({at * rule.STEP_S for at, _ in cut if at >= 0})
-        weighted = weighted_spans(sample, "sample_factor")
+        weighted = read_spans(sample, "sample_factor")
         return weighted._replace(cut_steps_s=steps_s, is_sample=factor != "1")
 
 
@@ -179,6 +178,10 @@ def _count(backend: ClickHouseBackend, minutes: Intervals) -> dict[int, int]:
     statement = f"""SELECT {MINUTE} AS minute, count() FROM {backend.schema.table(TRACES)}
         WHERE {started_in(minutes)} GROUP BY minute"""
     return dict(backend.client.rows(statement, backend.deadline_s))
+
+
+def _bucket_sql(hex_id: str) -> str:
+    return f"reinterpretAsUInt16(reverse(unhex(right({hex_id}, 4))))"
 
 
 def _kept_traces_sql(source: str, step: str) -> str:
@@ -212,4 +215,4 @@ def _kept_traces_sql(source: str, step: str) -> str:
         FROM ({quotas}) ARRAY JOIN parts AS part GROUP BY id"""
     return f"""
         SELECT (groupArray(id), groupArray(factor)) FROM ({factors})
-        WHERE reinterpretAsUInt16(reverse(unhex(right(id, 4)))) * factor < {2**rule.BUCKET_BITS}"""
+        WHERE {_bucket_sql("id")} * factor < {BUCKETS}"""

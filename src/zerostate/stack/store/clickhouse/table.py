@@ -51,7 +51,6 @@ from zerostate.stack.store.model.records import (
 from zerostate.stack.store.queries.backend import (
     MAX_PARENT_GAP_NS,
     BackendSelection,
-    Dialect,
     Measure,
     Summarise,
 )
@@ -98,10 +97,6 @@ class ClickHouseBackend:
     schema: Schema
     views: Views
     deadline_s: float = math.inf
-
-    @property
-    def dialect(self) -> Dialect:
-        return "clickhouse"
 
     @property
     def rollups(self) -> Rollups:

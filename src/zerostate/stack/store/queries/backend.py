@@ -10,7 +10,7 @@ from collections.abc import (
     Sequence,
 )
 from types import MappingProxyType
-from typing import Any, Final, Literal, Protocol, Self, TypeAlias
+from typing import Any, Final, Protocol, Self, TypeAlias
 
 import pyarrow as pa
 from sqlglot import exp
@@ -76,8 +76,6 @@ Summarise: TypeAlias = Callable[[Sequence[bytes]], dict[bytes, Trace]]
 """A function that returns summary-only traces for those ids that are stored."""
 
 Measure: TypeAlias = Callable[[Sequence[bytes]], dict[bytes, TraceSize]]
-
-Dialect: TypeAlias = Literal["duckdb", "clickhouse"]
 
 MAX_LOADED_SPANS: Final = 4_000_000
 """Maximum number of spans loaded for trace-level evaluation: about 300 MB."""
@@ -187,10 +185,6 @@ class BackendSnapshot(Protocol):
     Methods of the snapshot and of its selections are blocking. They raise
     `QueryDeadlineError` on timeout and `StoreUnavailableError` if the engine fails.
     """
-
-    @property
-    def dialect(self) -> Dialect:
-        """The engine, for statements that sqlglot cannot translate."""
 
     def with_deadline(self, deadline_s: float) -> Self:
         """Return this snapshot with a query deadline on the monotonic clock."""

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Literal, TypeAlias
 
 from sqlglot import exp
 
@@ -14,13 +14,14 @@ from zerostate.stack.store.aggregates.failure_shapes import (
     HASH_RANGE,
     LEVELS,
 )
-from zerostate.stack.store.queries.backend import Dialect
 from zerostate.trace_analysis.error_groups.fingerprint import (
     BLANK_LINES,
     FRAME_LINE,
     VARIABLE,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import MAX_LINE_CHARS
+
+Dialect: TypeAlias = Literal["duckdb", "clickhouse"]
 
 _FUNCTIONS: Final = {
     "duckdb": ("hash", "regexp_extract_all", "regexp_replace({}, 'g')"),

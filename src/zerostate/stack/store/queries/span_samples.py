@@ -24,7 +24,6 @@ from zerostate.stack.store.capabilities.window_sample import (
 from zerostate.stack.store.context.urgent_reads import URGENT_TIMEOUT_S, is_urgent
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.store.queries.backend import (
-    BackendSelection,
     BackendSnapshot,
     TooManySpansError,
 )
@@ -96,10 +95,12 @@ class SqlSamples(ABC):
         return await self._query(partial(self.read_window, first_ns, last_ns))
 
     async def of_range(self, first_ns: int, last_ns: int, buckets: int) -> Spans:
-        times = first_ns, last_ns
-        return await self._query(
-            lambda each: self.read(each.select_range(*times, None), times, buckets)
-        )
+        return await self._query(partial(self.read_range, first_ns, last_ns, buckets))
+
+    @abstractmethod
+    def read_range(
+        self, first_ns: int, last_ns: int, buckets: int, snapshot: BackendSnapshot
+    ) -> Spans: ...
 
     async def of_messages(
         self, first_ns: int, last_ns: int, names: Sequence[str]
@@ -147,11 +148,6 @@ class SqlSamples(ABC):
     @abstractmethod
     def read_traces(
         self, trace_ids: Sequence[bytes], snapshot: BackendSnapshot
-    ) -> Spans: ...
-
-    @abstractmethod
-    def read(
-        self, selection: BackendSelection, times: tuple[int, int], buckets: int, /
     ) -> Spans: ...
 
     async def _query(self, query: Callable[[BackendSnapshot], _Result]) -> _Result:

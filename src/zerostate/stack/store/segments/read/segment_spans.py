@@ -227,14 +227,14 @@ class SegmentSpans:
     def read_traces(
         self, trace_ids: Sequence[bytes], segments: Sequence[Segment]
     ) -> Spans:
-        tables = (self.columns_of(each, trace_ids) for each in segments)
+        tables = (self._columns_of(each, trace_ids) for each in segments)
         rows = (each.take(matching_indices(each, trace_ids, None)) for each in tables)
         return spans_in(rows, segments)
 
-    def columns_of(self, segment: Segment, trace_ids: Sequence[bytes] = ()) -> pa.Table:
-        """Return the columns that analyses read. With `trace_ids`, other traces may be missing."""
+    def _columns_of(self, segment: Segment, trace_ids: Sequence[bytes]) -> pa.Table:
+        """Return the columns that analyses read. Other traces may be missing."""
         check_deadline(self.stored.deadline_s)
-        if trace_ids and segment.table is None:
+        if segment.table is None:
             prefetched = self.stored.segment_cache.trace_rows
             table = prefetched.get(segment, trace_fingerprints(trace_ids))
             segment = segment if table is None else replace(segment, table=table)

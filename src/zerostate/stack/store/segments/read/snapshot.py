@@ -38,7 +38,6 @@ from zerostate.stack.store.queries.backend import (
     MAX_PARENT_GAP_NS,
     SPANS,
     BackendSelection,
-    Dialect,
     Measure,
     Summarise,
     TooManySpansError,
@@ -107,7 +106,6 @@ class Snapshot:
     segment_cache: SegmentCache = field(default_factory=SegmentCache)
     recent: RecentSegments = field(default_factory=RecentSegments)
     failed_ids: PartialCache = field(default_factory=PartialCache)
-    dialect: Dialect = "duckdb"
 
     def with_deadline(self, deadline_s: float) -> Self:
         return replace(self, deadline_s=deadline_s)

@@ -1,8 +1,9 @@
 """The `SpanSamples` of the segment store, which reads dictionary-encoded columns directly."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, cast, final
+from functools import partial
+from typing import Final, cast, final
 from weakref import ref
 
 import numpy as np
@@ -21,7 +22,7 @@ from zerostate.stack.store.capabilities.window_sample import (
     sample_keys,
 )
 from zerostate.stack.store.context.cancellation import check_deadline
-from zerostate.stack.store.queries.backend import BackendSelection, BackendSnapshot
+from zerostate.stack.store.queries.backend import BackendSnapshot
 from zerostate.stack.store.queries.span_facts import has_match
 from zerostate.stack.store.queries.span_samples import (
     Run,
@@ -40,16 +41,12 @@ from zerostate.stack.store.segments.read.segment_cache import (
 from zerostate.stack.store.segments.read.snapshot import Snapshot
 from zerostate.stack.store.segments.read.span_conversion import (
     read_columns,
-    spans_in,
 )
 from zerostate.stack.store.segments.read.span_ends import last_end_ns
 from zerostate.stack.store.segments.write.segment_set import SegmentSet
 from zerostate.trace_analysis.reading.columns.spans import Array, Spans
 from zerostate.trace_analysis.reading.signs import Sign
 from zerostate.trace_analysis.reading.tables import message_keys
-
-if TYPE_CHECKING:
-    from zerostate.stack.store.segments.read.segment_spans import SegmentSpans
 
 _MAX_CACHED_SPANS: Final = 360_000
 """The newest spans, whose keys and rows fit into the `PartialCache` at 110 bytes each."""
@@ -60,6 +57,7 @@ _MAX_GROUP_SPANS: Final = 250_000
 _OPERATION_COLUMNS: Final = frozenset(
     column_name(key, "s") for key in message_keys.OPERATION
 )
+_MESSAGE_COLUMNS: Final = "kind", "operation", *_OPERATION_COLUMNS
 
 
 @final
@@ -115,15 +113,8 @@ class SegmentSamples(SqlSamples):
         names: Sequence[str],
         snapshot: BackendSnapshot,
     ) -> Spans:
-        stored = cast("Snapshot", snapshot).from_memory()
-        selections = [
-            (each, _messages_in(stored, each, first_ns, last_ns, names))
-            for each in stored.segments
-            if each.first_start_ns <= last_ns and each.last_start_ns >= first_ns
-        ]
-        check_sample_size(sum(len(indices) for _, indices in selections))
-        parts = list(converted_rows(stored, selections, ()))
-        return joined(parts) if parts else Spans.of(())
+        is_message = partial(_is_message, names)
+        return _spans_where(snapshot, first_ns, last_ns, _MESSAGE_COLUMNS, is_message)
 
     @override
     def read_failures(
@@ -132,18 +123,14 @@ class SegmentSamples(SqlSamples):
         return failed_traces_of(sign, starts_ns, cast("Snapshot", snapshot))
 
     @override
-    def read(
-        self, selection: BackendSelection, times: tuple[int, int], buckets: int
+    def read_range(
+        self, first_ns: int, last_ns: int, buckets: int, snapshot: BackendSnapshot
     ) -> Spans:
-        def sampled(table: pa.Table) -> pa.Table:
-            starts_ns = table["start_ns"].to_numpy()
-            is_kept = id_columns(table["trace_id"], 16)[1] % BUCKETS < buckets
-            is_kept &= (starts_ns >= times[0]) & (starts_ns <= times[1])
-            return table.filter(is_kept)
+        def is_sampled(table: pa.Table) -> Array:
+            _, low = id_columns(table["trace_id"], 16)
+            return np.asarray(low % BUCKETS < buckets)
 
-        spans = cast("SegmentSpans", selection)
-        tables = (sampled(spans.columns_of(each)) for each in spans.segments)
-        return spans_in(tables, spans.segments)
+        return _spans_where(snapshot, first_ns, last_ns, ["trace_id"], is_sampled)
 
     @override
     def read_traces(
@@ -172,23 +159,38 @@ def _of_window(
             yield running, True
 
 
-def _messages_in(
-    stored: Snapshot,
-    segment: Segment,
+def _spans_where(
+    snapshot: BackendSnapshot,
     first_ns: int,
     last_ns: int,
-    names: Sequence[str],
-) -> Array:
-    """Return the indexes of the `message_spans` that start in an inclusive range."""
-    check_deadline(stored.deadline_s)
-    columns = "start_ns", "kind", "operation", *_OPERATION_COLUMNS
-    table = segment_columns(segment, stored.engine.files, columns)
+    columns: Sequence[str],
+    is_wanted: Callable[[pa.Table], Array],
+) -> Spans:
+    """Return the spans that start in an inclusive range, and whose `columns` pass a test."""
+    stored = cast("Snapshot", snapshot).from_memory()
+    selections, span_count = [], 0
+    for segment in stored.segments:
+        if segment.first_start_ns > last_ns or segment.last_start_ns < first_ns:
+            continue
+        check_deadline(stored.deadline_s)
+        table = segment_columns(segment, stored.engine.files, ("start_ns", *columns))
+        starts_ns = table["start_ns"].to_numpy()
+        is_inside = (starts_ns >= first_ns) & (starts_ns <= last_ns)
+        indices = np.flatnonzero(is_inside & is_wanted(table))
+        span_count += len(indices)
+        check_sample_size(span_count)
+        selections.append((segment, indices))
+    parts = list(converted_rows(stored, selections, ()))
+    return joined(parts) if parts else Spans.of(())
+
+
+def _is_message(names: Sequence[str], table: pa.Table) -> Array:
+    """Return a mask of the `message_spans`."""
     is_kept = np.isin(table["kind"].to_numpy(), (SpanKind.PRODUCER, SpanKind.CONSUMER))
     is_kept |= has_match(table["operation"], f"^(?:{message_names(names)})$")
     for name in _OPERATION_COLUMNS.intersection(table.schema.names):
         is_kept |= table[name].is_valid().to_numpy()
-    starts_ns = table["start_ns"].to_numpy()
-    return np.flatnonzero(is_kept & (starts_ns >= first_ns) & (starts_ns <= last_ns))
+    return is_kept
 
 
 def _running(stored: Snapshot, segment: Segment, at_ns: int) -> Segment:
