@@ -232,7 +232,9 @@ class SpanReader:
                 charges = _charges(weighted, first_s, end_s, self._problems)
                 new = Reading(charges, counted)
                 whole = Reading.join([*kept, new]) if kept else new
-                for minute in batch[:-_OPEN_MINUTES]:
+                # No later span can extend the minutes that are no longer near.
+                distant = range(batch[0] - _NEAR_MINUTES, batch[-1] - _NEAR_MINUTES + 1)
+                for minute in (*distant, *batch[:-_OPEN_MINUTES]):
                     self._open.discard(minute)
                 for minute in batch[-_OPEN_MINUTES:] if self._extends else ():
                     times_s = range(minute * 60, minute * 60 + 60)

@@ -40,6 +40,25 @@ def test_window_does_not_read_a_summarised_minute_again(tmp_path):
     asyncio.run(run())
 
 
+def test_readings_of_past_minutes_do_not_accumulate(tmp_path):
+    async def run():
+        async with aclosing(DurableStore.open(tmp_path, StoreBounds())) as store:
+            reader = SpanReader(store.reader.samples, Problems(), extends=True)
+            counts, sizes_bytes = {}, []
+            for index in range(12):
+                start_ms = index * 60_000 + 30_000
+                request = span(index + 1, 1, start_ms=start_ms, kind=SpanKind.SERVER)
+                await store.write(batch(of_service("shop", request)))
+                counts[MINUTE + index] = 1
+                await reader.read([MINUTE + index], counts)
+                sizes_bytes.append(reader._open.used_bytes)
+            return sizes_bytes
+
+    sizes_bytes = asyncio.run(run())
+
+    assert sizes_bytes[0] < sizes_bytes[5] == sizes_bytes[-1]
+
+
 @pytest.mark.parametrize(("count", "is_cached"), [(3, True), (4, False)])
 def test_shapes_are_cached_only_if_they_fit(tmp_path, monkeypatch, count, is_cached):
     cached_shape = Mock(wraps=span_samples._cached_shape)
