@@ -42,6 +42,10 @@ _MIN_BYTES: Final = 20 * 10**6
 _ROW_BYTES: Final = 110
 """Typical size of a decoded row beyond its uncompressed size in Parquet."""
 
+_DISTINCT_RATIO: Final = 5
+"""Typical compression of distinct strings. An attribute that compresses better repeats long
+values, such as statements, which a decoded table has only once."""
+
 _MAX_ROW_BYTES: Final = 2_048
 _SMALL_BYTES: Final = 10**6
 """Larger segments of long rows are not cached: they would displace many more spans."""
@@ -85,7 +89,8 @@ class SegmentCache(Cache):
 
     @override
     def evict_idle(self) -> None:
-        self.shrink(0)
+        with self._lock:
+            self._tables.clear()
 
     def table(
         self, segment: Segment, stored: Sequence[Segment], files: SegmentFiles
@@ -162,8 +167,13 @@ def _estimated_bytes(segment: Segment, files: SegmentFiles) -> int:
     except (OSError, pa.ArrowException):
         return 0  # The query that reads this segment reports the error.
     groups = map(metadata.row_group, range(metadata.num_row_groups))
-    size_bytes: int = sum(group.total_byte_size for group in groups)
-    return size_bytes + segment.span_count * _ROW_BYTES
+    size_bytes = segment.span_count * _ROW_BYTES
+    for column in (e.column(n) for e in groups for n in range(e.num_columns)):
+        own_bytes: int = column.total_uncompressed_size
+        if column.path_in_schema.endswith(":s"):
+            own_bytes = min(own_bytes, column.total_compressed_size * _DISTINCT_RATIO)
+        size_bytes += own_bytes
+    return size_bytes
 
 
 def _decode(contents: bytes) -> pa.Table:
