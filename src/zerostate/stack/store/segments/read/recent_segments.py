@@ -15,10 +15,10 @@ from typing_extensions import override
 from zerostate._base.caches import Cache
 from zerostate.stack.server.memory_budget import MEMORY
 from zerostate.stack.store.segments.format.segment import Segment
-from zerostate.trace_analysis.reading.columns.spans import MAX_REQUEST_S
 
-_MAX_AGE_S: Final = MAX_REQUEST_S
-"""A request arrives at its end, and has the minute of its start analysed again."""
+_MAX_AGE_S: Final = 120
+"""The evaluation returns to older spans only for a long request or an incident. It then
+decodes the file, whose table takes a third of the memory of these."""
 
 _MAX_BYTES: Final = 96 * 10**6
 
@@ -68,6 +68,8 @@ class RecentSegments(Cache):
 
     def substituted(self, segments: Sequence[Segment]) -> tuple[Segment, ...]:
         """Return the segments in their order, with the parts of each recent one in its place."""
+        # Expired tables would add to the peak of the read that follows.
+        self.shrink(_MAX_BYTES)
         with self._lock:
             parts = {segment: each.parts for segment, each in self._entries.items()}
         return tuple(part for each in segments for part in parts.get(each, (each,)))

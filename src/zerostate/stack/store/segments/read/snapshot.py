@@ -281,7 +281,7 @@ class Snapshot:
         self, trace_ids: Sequence[bytes], measure: Measure
     ) -> dict[bytes, TraceSize]:
         def measure_quickly(ids: Sequence[bytes]) -> dict[bytes, TraceSize]:
-            tables = [each.table for each in self._segments_containing(ids)]
+            tables = list(map(self.decoded, self._segments_containing(ids)))
             if any(each is None for each in tables):
                 return measure(ids)
             return sizes_in(tables, ids)

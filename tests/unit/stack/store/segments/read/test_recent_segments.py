@@ -83,9 +83,27 @@ def test_memory_is_released_oldest_first_and_by_age(tmp_path, monkeypatch):
         now_s = 119
         recent.expire()
         assert recent.used_bytes > 0
-        now_s = 301
+        now_s = 121
         await store.tidy()
         assert recent.used_bytes == 0
+
+    with_store(tmp_path, work)
+
+
+def test_read_releases_expired_tables_and_needs_no_sql(tmp_path, monkeypatch):
+    now_s = 0
+    monkeypatch.setattr(recent_segments, "monotonic", lambda: now_s)
+
+    async def work(store):
+        nonlocal now_s
+        ids = await _write(store, Recording(), 200, 500)
+        await store._spans.flush()
+        monkeypatch.delattr(Engine, "_cursor")
+        now_s = 121
+        analysis = store.reader.analysis
+        assert await analysis.sizes(ids) == dict.fromkeys(ids, (1, 10**7))
+        assert (await analysis.traces(ids)).keys() == set(ids)
+        assert store._recent.used_bytes == 0
 
     with_store(tmp_path, work)
 
