@@ -11,7 +11,11 @@ from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from zerostate.stack.api.responses import UNAVAILABLE
-from zerostate.stack.server.allocator import set_eager_release
+from zerostate.stack.server.allocator import (
+    EAGER_MMAP_BYTES,
+    LAZY_MMAP_BYTES,
+    set_mmap_threshold,
+)
 from zerostate.stack.server.cancel_on_disconnect import is_query
 from zerostate.stack.server.memory_budget import MEMORY, WATCH_INTERVAL_S
 from zerostate.stack.store.context.cancellation import MAX_QUEUED_S
@@ -104,7 +108,7 @@ class QueryLimits:
     def _set_eager(self, *, enabled: bool) -> None:
         if enabled != self._is_eager:
             self._is_eager = enabled
-            set_eager_release(enabled=enabled)
+            set_mmap_threshold(EAGER_MMAP_BYTES if enabled else LAZY_MMAP_BYTES)
 
     def _trim_if_grown(self) -> None:
         self._checked_s = monotonic()

@@ -17,19 +17,19 @@ _LIBRARY_MAPPING: Final = re.compile(
 )
 """A read-only part of a library. Relocations are read-only too, but have anonymous pages."""
 
-_EAGER_MMAP_BYTES: Final = 256 * 1024
-_LAZY_MMAP_BYTES: Final = 32 * 1024 * 1024
+EAGER_MMAP_BYTES: Final = 256 * 1024
+QUIET_MMAP_BYTES: Final = 1024 * 1024
+LAZY_MMAP_BYTES: Final = 32 * 1024 * 1024
 """The threshold that glibc reaches by itself once large blocks have been freed."""
 
 
-def set_eager_release(*, enabled: bool) -> None:
-    """Choose whether large blocks that are allocated from now on are unmapped when freed.
+def set_mmap_threshold(threshold_bytes: int) -> None:
+    """Set the size from which blocks that are allocated from now on are unmapped when freed.
 
     That costs page faults. Otherwise the heaps retain freed blocks, which raises the peak
-    of a heavy query. Arrow uses the same allocator; see `process_setup`.
+    of the process. Arrow uses the same allocator; see `process_setup`.
     """
     if mallopt := c_function("mallopt"):
-        threshold_bytes = _EAGER_MMAP_BYTES if enabled else _LAZY_MMAP_BYTES
         mallopt(_M_MMAP_THRESHOLD, threshold_bytes)
         mallopt(_M_TRIM_THRESHOLD, 2 * threshold_bytes)
 

@@ -10,14 +10,17 @@ import asyncio
 import gc
 import math
 from threading import Lock
-from time import monotonic
+from time import monotonic, process_time
 from typing import Final, final
 
 from zerostate._base.caches import evict_idle_entries, shrink_caches
 from zerostate._base.platform.memory import used_bytes
 from zerostate.stack.server.allocator import (
+    LAZY_MMAP_BYTES,
+    QUIET_MMAP_BYTES,
     disable_thread_caches,
     release_library_pages,
+    set_mmap_threshold,
     trim_allocators,
 )
 from zerostate.stack.server.periodic import PERIODIC
@@ -55,7 +58,8 @@ _LARGE_REQUEST_BYTES: Final = 2 * 1024 * 1024
 _GROWTH_BYTES: Final = 32 * 10**6
 """Growth of the process after which its free memory is worth releasing. Each thread has its
 own heap, so a query may be unable to reuse that memory. Half as much suffices while the
-budget has no spare memory."""
+budget has no spare memory, and for the periodic check, because each round of the evaluation
+touches other gaps in the heaps."""
 
 WATCH_INTERVAL_S: Final = 0.1
 """Time between checks of the process's growth, during queries or with little spare memory."""
@@ -65,6 +69,10 @@ _RELEASE_INTERVAL_S: Final = 5
 
 _EVICTION_INTERVAL_S: Final = 60
 """Time between evictions of idle cache entries. The evaluation rarely returns to older spans."""
+
+_QUIET_CPU_S: Final = 0.15 * _EVICTION_INTERVAL_S
+"""CPU time between evictions below which large blocks are unmapped when freed. They would
+fragment the heaps, but mapping them again makes bulk ingestion a sixth slower."""
 
 _VIEWER_PAUSE_S: Final = 900
 """Time after a query in which idle entries are kept, because a viewer may return to them."""
@@ -124,6 +132,7 @@ class MemoryBudget:
         self._highest_bytes = 0
         self._collected_s = self._released_s = -math.inf
         self._eviction_due_s = monotonic() + _EVICTION_INTERVAL_S
+        self._cpu_s = process_time()
 
     def set_limit(self, total_bytes: int, hard_bytes: float = math.inf) -> None:
         """Set the budget, before the store and the servers are created.
@@ -158,9 +167,12 @@ class MemoryBudget:
         self._eviction_due_s = monotonic() + _VIEWER_PAUSE_S
 
     async def check(self) -> float | None:
-        """Release memory if little is spare, and then return the time until the next check."""
+        """Release memory after growth. If little is spare, return the time until the next check."""
         if monotonic() > self._eviction_due_s:
             self._eviction_due_s = monotonic() + _EVICTION_INTERVAL_S
+            earlier_cpu_s, self._cpu_s = self._cpu_s, process_time()
+            is_quiet = self._cpu_s - earlier_cpu_s < _QUIET_CPU_S
+            set_mmap_threshold(QUIET_MMAP_BYTES if is_quiet else LAZY_MMAP_BYTES)
             await asyncio.to_thread(evict_idle_entries)
             await asyncio.to_thread(trim_allocators)
         if (now_bytes := used_bytes()) > self._highest_bytes + _GROWTH_BYTES:
@@ -170,18 +182,16 @@ class MemoryBudget:
         spare_bytes = self.spare_bytes()
         surplus_bytes = self._hard_bytes - self.total_bytes
         self.is_exhausted = -spare_bytes > surplus_bytes + self._peak_bytes // 2
-        # `make_room` leaves a busy process just within its budget, and a round of the
-        # evaluation can use up the memory kept for peaks in less than the idle interval.
-        if spare_bytes >= self.scaled(_GROWTH_BYTES):
-            return None
         if spare_bytes < 0 and monotonic() > self._collected_s + _COLLECTION_INTERVAL_S:
             self._collected_s = monotonic()
             gc.collect()
             if self.ratio < 1:
                 await asyncio.to_thread(release_library_pages)
-        if self.has_grown() or self._is_release_due():
+        if self.has_grown(_GROWTH_BYTES // 2) or self._is_release_due():
             await asyncio.to_thread(self.make_room)
-        return WATCH_INTERVAL_S
+        # `make_room` leaves a busy process just within its budget, and a round of the
+        # evaluation can use up the memory kept for peaks in less than the idle interval.
+        return WATCH_INTERVAL_S if spare_bytes < self.scaled(_GROWTH_BYTES) else None
 
     def _is_release_due(self) -> bool:
         """Return True at intervals while exports are limited, because that stops the growth."""
@@ -190,10 +200,10 @@ class MemoryBudget:
             return True
         return False
 
-    def has_grown(self) -> bool:
+    def has_grown(self, step_bytes: int = _GROWTH_BYTES) -> bool:
         """Return whether the process has grown enough for `make_room`, once for each time."""
         now_bytes = used_bytes()
-        step_bytes = _GROWTH_BYTES // 2 if self.spare_bytes() < 0 else _GROWTH_BYTES
+        step_bytes = _GROWTH_BYTES // 2 if self.spare_bytes() < 0 else step_bytes
         has_grown = now_bytes > self._lowest_bytes + self.scaled(
             step_bytes, step_bytes // 3
         )

@@ -22,6 +22,13 @@ from zerostate.stack.store.context.result_memory import (
 MB = 10**6
 
 
+@pytest.fixture(autouse=True)
+def mmap_threshold(monkeypatch):
+    """Keep the setting from outlasting a test."""
+    monkeypatch.setattr(memory_budget, "set_mmap_threshold", setter := Mock())
+    return setter
+
+
 @pytest.fixture
 def cache(monkeypatch):
     """Return the only cache, with 200 MB, of a process that uses 300 MB besides."""
@@ -126,6 +133,19 @@ def test_a_process_that_stays_large_is_not_trimmed_again(cache, monkeypatch):
     trim.assert_called()
 
 
+def test_growth_is_trimmed_although_the_budget_has_room(cache, monkeypatch):
+    trim = Mock()
+    monkeypatch.setattr(memory_budget, "trim_allocators", trim)
+    cache.shrink(0)
+    budget = MemoryBudget()
+
+    cache.put("new", None, 20 * MB)
+
+    assert asyncio.run(budget.check()) is None
+    trim.assert_called_once()
+    assert cache.used_bytes > 20 * MB
+
+
 def test_library_pages_are_released_only_at_a_new_peak(monkeypatch):
     release, used_bytes = Mock(), Mock(return_value=0)
     monkeypatch.setattr(memory_budget, "release_library_pages", release)
@@ -158,6 +178,23 @@ def test_idle_entries_are_evicted_only_without_a_viewer(
         asyncio.run(budget.check())
 
     assert cache.used_bytes == cached_mb * MB
+
+
+def test_large_blocks_are_unmapped_only_while_the_process_is_quiet(
+    cache, monkeypatch, mmap_threshold
+):
+    monotonic, process_time = Mock(return_value=0), Mock(return_value=0)
+    monkeypatch.setattr(memory_budget, "monotonic", monotonic)
+    monkeypatch.setattr(memory_budget, "process_time", process_time)
+    budget = MemoryBudget()
+
+    for cpu_s in (3, 30, 3):
+        monotonic.return_value += 61
+        process_time.return_value += cpu_s
+        asyncio.run(budget.check())
+
+    sizes_mib = [each.args[0] / 2**20 for each in mmap_threshold.call_args_list]
+    assert sizes_mib == [1, 32, 1]
 
 
 def test_garbage_is_collected_only_once_per_interval(cache, monkeypatch):
