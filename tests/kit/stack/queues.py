@@ -1,7 +1,10 @@
 """Messages that a test places one by one, and the responses about their queues."""
 
+import asyncio
+
 from starlette.applications import Starlette
 
+from kit.stack.incidents import watched
 from kit.stack.recording import Recording
 from kit.stack.response_schemas import checked_client
 from kit.stack.spans import T0_NS
@@ -55,3 +58,27 @@ async def get(analyses, path="queues", first_s=0, end_s=None, **params):
 def figures_of(row, names=FIGURES):
     """Return the figures of a row that are not zero. A missing one is None."""
     return {name: row.get(name) for name in names if row.get(name) != 0}
+
+
+def ask(spans, now_s, question):
+    async def run():
+        async with watched(spans.batch(end_s=now_s)) as stack:
+            stack.clock.now_s = now_s
+            return await question(stack.analyses)
+
+    return asyncio.run(run())
+
+
+def rows(spans, now_s=1_000, **params):
+    body = ask(spans, now_s, lambda analyses: get(analyses, **params))
+    assert body["complete"]
+    return {(each["queue"], each["consumer"]): each for each in body["queues"]}
+
+
+def only(spans, now_s=1_000, **params):
+    [row] = rows(spans, now_s, **params).values()
+    return row
+
+
+def gaps_of(row):
+    return [each["kind"] for each in row["gaps"]]

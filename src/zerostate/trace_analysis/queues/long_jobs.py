@@ -12,6 +12,7 @@ from zerostate.trace_analysis.reading.columns.arrays import (
     GroupedTimes,
     combine,
     encode,
+    largest_of,
 )
 from zerostate.trace_analysis.reading.columns.spans import MAX_REQUEST_S, Array
 from zerostate.trace_analysis.reading.tables.message_keys import (
@@ -41,8 +42,10 @@ def with_long_jobs(events: Table) -> Table:
     has_ids = (send["message_id"] != 0) & (job["message_id"] != 0)
     is_same = np.where(has_ids, send["message_id"] == job["message_id"], is_same_queue)
     is_resend = is_same & (job["has_failed"] | job["is_retry"]) & ~is_dead
-    rows["is_retry"][np.append(sends[is_resend], jobs[is_resend])] = True
-    rows["other"][sends[is_resend]] = job["key"][is_resend]
+    sends, jobs = sends[is_resend], jobs[is_resend]
+    lasts = largest_of(jobs, sends)
+    rows["is_retry"][np.append(sends[lasts], jobs)] = True
+    rows["other"][sends[lasts]] = rows["key"][jobs[lasts]]
     return events._replace(rows=rows)
 
 

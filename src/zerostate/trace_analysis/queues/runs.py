@@ -1,5 +1,6 @@
 """The latest runs of jobs, and the schedules that they reveal."""
 
+from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
@@ -8,7 +9,6 @@ import numpy as np
 from zerostate.trace_analysis.queues.table import Lane, Table
 from zerostate.trace_analysis.reading.columns.arrays import (
     combine,
-    largest_of,
     positions_in,
 )
 from zerostate.trace_analysis.reading.columns.requests import RequestColumns
@@ -68,9 +68,11 @@ def latest(runs: Table) -> Table:
     )
 
 
-def last_starts_s(runs: Table) -> dict[Lane, float]:
-    rows = runs.rows.take(largest_of(runs.rows["lane"], runs.rows["start_s"]))
-    return {runs.lanes[code]: at_s for code, at_s in rows[["lane", "start_s"]].tolist()}
+def starts_by_job(runs: Table) -> dict[Lane, list[float]]:
+    runs, starts_s = latest(runs), defaultdict[Lane, list[float]](list)
+    for code, start_s in runs.rows[["lane", "start_s"]].tolist():
+        starts_s[runs.lanes[code]].append(start_s)
+    return starts_s
 
 
 def recurrences(runs: Table) -> Iterator[Recurrence]:

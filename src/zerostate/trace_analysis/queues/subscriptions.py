@@ -79,7 +79,10 @@ def updated(
     examples, _ = combine(jobs.sends, jobs.codes)
     is_shared = is_sent & (np.bincount(jobs.sends[examples] + 1)[jobs.sends + 1] > 1)
     sent, shared = (np.bincount(jobs.codes, each) for each in (is_sent, is_shared))
-    matched = {lanes[code].queue for code in np.flatnonzero(sent).tolist()}
+    counts, matched = np.bincount(jobs.codes), Counter[Lane]()
+    for code in np.flatnonzero(sent).tolist():
+        queue = lanes[code].queue
+        matched[queue] = max(matched[queue], int(sent[code]))
     lasts = largest_of(jobs.codes, fates["started_s"])
     firsts = largest_of(jobs.codes, -fates["sent_s"])
     for code, last_s, since_s in zip(
@@ -89,13 +92,13 @@ def updated(
         strict=True,
     ):
         # If it is far behind another consumer, its messages have been closed by now.
-        is_behind = lanes[code].queue in matched
-        new = Subscription(lanes[code], last_s, since_s, has_own_copy=is_behind)
-        old = found.get(lanes[code], new)
+        usual = matched[lanes[code].queue]
+        is_behind = bool(usual and counts[code] >= max(usual / 2, RECENT_JOBS))
+        old = found.get(lanes[code]) or Subscription(lanes[code], last_s, since_s)
         has_own_copy = bool(2 * shared[code] >= sent[code])
         found[old.lane] = old._replace(
             last_s=max(old.last_s, last_s),
-            has_own_copy=has_own_copy if sent[code] else old.has_own_copy,
+            has_own_copy=has_own_copy if sent[code] else old.has_own_copy or is_behind,
         )
     taken = {lane: dict(each.taken) for lane, each in found.items()}
     rows = fates[is_sent & (fates["started_s"] <= until_s - EXPORT_DELAY_S)]

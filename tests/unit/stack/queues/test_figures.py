@@ -1,11 +1,17 @@
 """The figures of queues, for each way in which messages are sent and delivered."""
 
-import asyncio
-
 import pytest
 
-from kit.stack.incidents import watched
-from kit.stack.queues import Messages, figures_of, get, link_to
+from kit.stack.queues import (
+    Messages,
+    ask,
+    figures_of,
+    gaps_of,
+    get,
+    link_to,
+    only,
+    rows,
+)
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.queues import settlement
 
@@ -13,30 +19,6 @@ PARTITION = "messaging.destination.partition.id"
 OFFSET = "messaging.kafka.offset"
 MESSAGE_ID = "messaging.message.id"
 RECEIVE = {"messaging.operation": "receive"}
-
-
-def ask(spans, now_s, question):
-    async def run():
-        async with watched(spans.batch(end_s=now_s)) as stack:
-            stack.clock.now_s = now_s
-            return await question(stack.analyses)
-
-    return asyncio.run(run())
-
-
-def rows(spans, now_s=1_000, **params):
-    body = ask(spans, now_s, lambda analyses: get(analyses, **params))
-    assert body["complete"]
-    return {(each["queue"], each["consumer"]): each for each in body["queues"]}
-
-
-def only(spans, now_s=1_000, **params):
-    [row] = rows(spans, now_s, **params).values()
-    return row
-
-
-def gaps_of(row):
-    return [each["kind"] for each in row["gaps"]]
 
 
 def stopped(resumed_s=None):
@@ -560,118 +542,3 @@ def test_wrong_request_is_rejected(path, params, status):
     body = ask(Messages(), 60, lambda analyses: get(analyses, path, **params))
 
     assert body["error"]["httpCode"] == status
-
-
-def test_scheduled_jobs_have_their_period_and_their_last_success():
-    spans = Messages().flow([1, 50, 70, 900, 1_000, 4_000])
-    for number in range(30):
-        at_s, fields = number * 3_600 + number % 3, {"kind": SpanKind.INTERNAL}
-        spans.add(
-            "cron backup", at_s, error="disk is full" if number > 9 else None, **fields
-        )
-        spans.add("cron report", number * 60, **fields)
-        spans.add("web GET /health", number * 60)
-
-    jobs = ask(spans, 105_000, lambda analyses: get(analyses, "schedules"))["jobs"]
-
-    assert [
-        (e["operation"], round(e["periodNano"] / 6e10), e["overdue"]) for e in jobs
-    ] == [
-        ("backup", 60, False),
-        ("report", 1, True),
-    ]
-    last, success = (
-        int(jobs[0][e]["timeUnixNano"]) for e in ("lastRun", "lastSuccess")
-    )
-    assert round((last - success) / 3.6e12) == 20
-
-
-@pytest.mark.parametrize(
-    ("hour", "last_hour", "is_overdue"),
-    [(20, 17, False), (24 + 20, 24 + 17, False), (24 + 15, 24 + 12, True)],
-    ids=["first night", "second night", "stopped at noon"],
-)
-def test_job_is_not_overdue_in_its_nightly_pause(hour, last_hour, is_overdue):
-    spans = Messages()
-    for at_s in range(0, (24 + last_hour) * 3_600 + 1, 1_800):
-        if 8 <= at_s % 86_400 / 3_600 <= 17:
-            spans.add("cron sync", at_s, kind=SpanKind.INTERNAL)
-
-    body = ask(spans, (24 + hour) * 3_600, lambda each: get(each, "schedules"))
-
-    assert [each["overdue"] for each in body["jobs"]] == [is_overdue]
-
-
-def test_second_broker_does_not_hide_the_backlog_of_a_queue_with_the_same_name():
-    spans = Messages()
-    for at_s in range(100):
-        for host in ("eu", "us"):
-            facts = {"messaging.system": "rabbitmq", "server.address": host}
-            message = spans.send(at_s, facts=facts)
-            if host == "eu" or at_s < 10:
-                spans.deliver(message, at_s + 0.1)
-
-    assert figures_of(only(spans)) == {"sent": 200, "done": 110, "waiting": 90}
-
-
-@pytest.mark.parametrize(("copied", "retried"), [(20, 0), (3, 3)])
-def test_regular_copies_for_replicas_are_no_retries(copied, retried):
-    spans = Messages()
-    for at_s in range(20):
-        message = spans.send(at_s)
-        for number in range(2 if at_s < copied else 1):
-            resource = {"service.instance.id": f"worker-{number}"}
-            spans.deliver(message, at_s + 0.1 + number / 10, resource=resource)
-
-    row = only(spans)
-
-    assert (row["done"], row["retried"], bool(row["gaps"])) == (
-        20,
-        retried,
-        retried > 0,
-    )
-
-
-def test_long_job_is_tied_to_its_dead_letter():
-    spans = Messages()
-    job = spans.deliver(spans.send(0), 1, time_s=700)
-    spans.send(700.9, "mails-dlt", name="worker send", parent=job)
-
-    row = rows(spans, 5_000)["mails", "worker"]
-
-    assert (row["failed"], row["deadLettered"], row["done"]) == (1, 1, 0)
-
-
-def test_long_job_is_tied_to_a_retry_without_an_id():
-    spans = Messages()
-    job = spans.deliver(spans.send(0), 1, time_s=400, error="boom")
-    spans.deliver(spans.send(400.9, name="worker send", parent=job), 410)
-
-    assert figures_of(only(spans)) == {"sent": 1, "done": 1, "retried": 1}
-
-
-def test_subscriber_that_is_always_far_behind_gets_its_backlog():
-    spans = Messages()
-    for at_s in range(0, 9_000, 10):
-        message = spans.send(at_s)
-        spans.deliver(message, at_s + 0.1)
-        spans.deliver(message, at_s + 1_505, name="billing process")
-
-    row = rows(spans, 9_000, first_s=6_000)["mails", "billing"]
-
-    assert figures_of(row) == {"sent": 300, "done": 300, "waiting": 150}
-
-
-def test_retired_consumer_keeps_its_past_backlog():
-    spans = Messages()
-    for at_s in range(0, 4 * 86_400, 7_200):
-        message = spans.send(at_s)
-        spans.deliver(message, at_s + 0.1)
-        if not at_s:
-            spans.deliver(message, 0.1, name="billing process")
-
-    past = rows(spans, 4 * 86_400, end_s=36_000)["mails", "billing"]
-    whole = rows(spans, 4 * 86_400)["mails", "billing"]
-
-    assert figures_of(past) == {"sent": 5, "done": 1, "waiting": 4}
-    assert (whole["waiting"], gaps_of(whole)) == (0, ["retired"])

@@ -1,7 +1,7 @@
 """The queues of a time range, the messages behind their figures, and scheduled jobs."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Final, cast, final, get_args
 
@@ -29,7 +29,7 @@ from zerostate.stack.queues.schemas import (
 )
 from zerostate.stack.queues.stored import StoredQueues
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
-from zerostate.trace_analysis.queues.runs import last_starts_s, recurrences
+from zerostate.trace_analysis.queues.runs import recurrences, starts_by_job
 from zerostate.trace_analysis.queues.table import Lane, Table
 from zerostate.trace_analysis.reading.columns.spans import Array
 from zerostate.trace_analysis.reading.service_names import selects, service_names
@@ -184,15 +184,18 @@ def _scheduled_jobs(
     runs: Table, earlier: Mapping[int, Table], end_s: float, filters: Mapping[str, str]
 ) -> list[ScheduledJob]:
     """`earlier` has the latest runs as they were some seconds before `end_s`."""
-    pauses_s = {cycle_s: last_starts_s(each) for cycle_s, each in earlier.items()}
+    cycles = {cycle_s: starts_by_job(each) for cycle_s, each in earlier.items()}
     names = service_names((each.service, each.namespace) for each in runs.lanes)
     jobs = []
     for lane, period_s, last, last_success in recurrences(runs):
         due_s = last["start_s"] + _OVERDUE_PERIODS * period_s + _MAX_RUN_DELAY_S
+        # After a pause, the next run may be as late as any other.
+        until_s = end_s - (due_s - last["start_s"] - period_s)
         is_planned = any(
-            abs(last["start_s"] - cycle_s - starts_s[lane]) < min(period_s, cycle_s) / 2
-            for cycle_s, starts_s in pauses_s.items()
-            if lane in starts_s
+            abs(last["start_s"] - cycle_s - _latest_s(own[lane], until_s - cycle_s))
+            < min(period_s, cycle_s) / 2
+            for cycle_s, own in cycles.items()
+            if lane in own
         )
         job = ScheduledJob(
             service=names[lane.service, lane.namespace],
@@ -215,6 +218,10 @@ def _scheduled_jobs(
             e["operation"],
         ),
     )
+
+
+def _latest_s(starts_s: Sequence[float], until_s: float) -> float:
+    return max((each for each in starts_s if each <= until_s), default=0)
 
 
 def _run(run: Array) -> JobRun:

@@ -20,6 +20,9 @@ from zerostate.trace_analysis.reading.columns.spans import Array
 _USUAL_S: Final = 180
 """The messages of this time before a consumer's position show what is usual for it."""
 
+_MIN_STALLED: Final = 5
+"""A partition has stalled beside active ones once it should have taken this many messages."""
+
 _BUSY_RATIO: Final = 4
 """A consumer is reported only when it has finished, after up to this many usual durations."""
 
@@ -102,8 +105,11 @@ def _are_explained(
     shares = GroupedTimes(taken.keys, taken.due_s).count(positions.keys, *usual_s)
     shares = shares / offered.count(own.queues[owners], *usual_s)
     is_behind = positions.latest_s <= first_s[owners]
-    expected = np.bincount(owners, shares * is_behind, len(examples))
-    expected = expected * offered.count(own.queues, first_s, last_s)
+    owed = shares * offered.count(own.queues, first_s, last_s)[owners]
+    # While others go on, a few missing deliveries in a partition may just have been lost.
+    later = GroupedTimes(taken.queues, taken.due_s).count(own.queues, first_s, last_s)
+    is_behind &= (owed >= _MIN_STALLED) | (later == 0)[owners]
+    expected = np.bincount(owners, owed * is_behind, len(examples))
     return np.asarray(((expected > 0) & (expected >= CERTAIN_SHARE * missing))[groups])
 
 

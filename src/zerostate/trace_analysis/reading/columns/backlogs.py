@@ -14,6 +14,8 @@ from zerostate.trace_analysis.reading.columns.spans import Array
 RECENT_JOBS: Final = 5
 """Enough to see where the slowest worker is, and that an urgent message is an exception."""
 
+_PARTITIONS: Final = 2**16
+
 _MAX_LOST_MESSAGES: Final = 10
 """More of them between a consumer's last jobs are a backlog that some of those have jumped."""
 
@@ -31,7 +33,9 @@ class Places(NamedTuple):
     @property
     def keys(self) -> Array:
         """A number for each partition of each queue, which sorts by queue."""
-        return np.asarray(self.queues.astype(np.int64) * 2**16 + self.partitions + 1)
+        return np.asarray(
+            self.queues.astype(np.int64) * _PARTITIONS + self.partitions + 1
+        )
 
 
 def known_partitions(sends: Array, jobs: Array, is_taken: Array) -> Array:
@@ -74,9 +78,15 @@ class Progress:
         moments = np.unique(at_s, return_inverse=True)[1]
         examples, groups = combine(pending.keys, moments)
         own = pending.take(examples)
-        lasts = own.keys + np.where(own.partitions < 0, 2**16 - 1, 0)
-        firsts = np.searchsorted(self._keys, own.keys)
-        counts = np.searchsorted(self._keys, lasts, "right") - firsts
+        # If the consumer has no known partitions, its progress stands for all.
+        unknown = own.keys - own.partitions - 1
+        starts, ends = np.searchsorted(self._keys, [unknown, unknown + _PARTITIONS])
+        is_whole = (own.partitions < 0) | (
+            (ends - starts == 1) & np.isin(unknown, self._keys)
+        )
+        bounds = np.searchsorted(self._keys, [own.keys, own.keys + 1])
+        firsts, ends = np.where(is_whole, [starts, ends], bounds)
+        counts = ends - firsts
         owners = np.repeat(np.arange(len(examples)), counts)
         offsets = np.arange(len(owners)) - (counts.cumsum() - counts)[owners]
         keys, times_s = self._keys[firsts[owners] + offsets], at_s[examples][owners]

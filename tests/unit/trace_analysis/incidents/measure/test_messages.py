@@ -13,6 +13,7 @@ from zerostate.trace_analysis.incidents.measure.forest import charges_of
 from zerostate.trace_analysis.incidents.measure.messages import with_queue_cells
 from zerostate.trace_analysis.incidents.measure.scales import MAX_LEVEL
 from zerostate.trace_analysis.incidents.measure.summaries import Summary, summarise
+from zerostate.trace_analysis.reading.columns.backlogs import known_partitions
 
 
 def _until_300(at):
@@ -189,13 +190,24 @@ def test_stalled_partition_is_an_incident_while_it_lasts(end_s, is_recorded):
     assert brief(incident)[1:4] == ("ongoing", 300, None)
 
 
-def test_quiet_partition_does_not_turn_lost_deliveries_into_a_backlog():
-    spans = _topic(lambda at, _: not 400 <= at < 420, 560, partitions=100)
+@pytest.mark.parametrize("end_s", [445, 560])
+def test_quiet_partition_does_not_turn_lost_deliveries_into_a_backlog(end_s):
+    spans = _topic(lambda at, _: not 400 <= at < 420, end_s, partitions=100)
 
-    assert spans.incidents(560) == []
+    assert spans.incidents(end_s) == []
 
 
 def test_consumer_without_messages_is_not_silent():
     spans = _queue(lambda _: [0.01], 300).serve("web POST", range(300, 500, 2))
 
     assert spans.incidents(500) == []
+
+
+def test_partition_of_a_send_counts_although_its_job_records_none():
+    sends, jobs = (
+        np.array(each, [("partition", "i2")]) for each in ([3, -1, -1], [-1, 2, 7])
+    )
+
+    partitions = known_partitions(sends, jobs, np.array([True, True, False]))
+
+    assert partitions.tolist() == [3, 2, -1]
