@@ -4,6 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from zerostate.errors import QueryDeadlineError
 from zerostate.stack.error_groups.logged_errors import LoggedErrors
 from zerostate.stack.error_groups.origin import ErrorDiagnoser, TraceError
 from zerostate.stack.selection.fitting import sample_traces
@@ -28,7 +29,11 @@ async def summarise_failures(
     reader: Reader, logs: LogReader | None, failed: SpanSet
 ) -> FailureSummary | None:
     """Describe the most frequent causes among the traces of the `failed` spans."""
-    spans, is_complete = await failed.sampled_ids(reader)
+    try:
+        spans, is_complete = await failed.sampled_ids(reader)
+    except QueryDeadlineError:
+        # The comparison is useful without its summary.
+        return None
     ids = list(dict.fromkeys(trace_id for trace_id, _ in spans))
     size = min(len(ids), MAX_DIAGNOSED_TRACES)
     sample = [ids[index * len(ids) // size] for index in range(size)]

@@ -2,6 +2,7 @@
 
 import time
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -10,8 +11,9 @@ from kit.stack.cli_client import asked
 from kit.stack.spans import batch, of_service, span
 from zerostate.cli.main import main
 from zerostate.cli.stack.comparison import compare, table
-from zerostate.errors import InvalidQueryError
+from zerostate.errors import InvalidQueryError, QueryDeadlineError
 from zerostate.stack.comparison.redundancy import scopes
+from zerostate.stack.selection.span_set import SpanSet
 from zerostate.stack.traceql.parser import condition_of
 
 _HEADERS = ("SELECTED", "OTHERS")
@@ -80,6 +82,21 @@ def test_cause_ranks_first_and_redundant_attributes_last():
     assert head.split() == ["EXPLAINS", "ATTRIBUTE", "VALUE", *_HEADERS]
     assert row.split()[1:] == ["span.host", "c", "100.0%", "0.0%"]
     assert same.startswith("Redundant attributes: ")
+
+
+@pytest.mark.parametrize("times_out", [False, True])
+def test_failures_are_summarised_unless_their_sample_times_out(times_out, monkeypatch):
+    if times_out:
+        # The later samples are those of the causes.
+        results = [QueryDeadlineError("query timed out"), ([], True), ([], True)]
+        monkeypatch.setattr(SpanSet, "sampled_ids", AsyncMock(side_effect=results))
+    start_ms = (time.time_ns() - kit.T0_NS) // kit.MS_NS - 60_000
+    spans = [span(n + 1, 1, start_ms=start_ms, error=n < 20) for n in range(60)]
+
+    result = _compare("{ status = error }", batch(of_service("shop", *spans)))
+
+    assert result["selection"] == {"spans": 20}
+    assert ("20 traces with errors" in result.get("summary", "")) is not times_out
 
 
 def test_time_range_is_compared_with_baseline():
