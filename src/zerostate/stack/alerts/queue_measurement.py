@@ -135,9 +135,12 @@ class QueueMeasurement(Measurement):
         expression = self._expression
         is_complete = self._is_complete(end_ns, min(self._rule.range_ns, _RECOVERY_NS))
         values = {labels_of(rows[k]): expression.value(v) for k, v in backlogs.items()}
-        if not is_complete:
-            # A message whose delivery span was lost would seem to wait.
-            values = {k: v for k, v in values.items() if not expression.holds(v)}
+        for lane, figures in backlogs.items():
+            # A message whose delivery span was lost would seem to wait, unless it is newer.
+            age_ns = min(figures.get("oldestNano", _RECOVERY_NS), _RECOVERY_NS)
+            is_certain = is_complete or self._is_complete(end_ns, age_ns)
+            if not is_certain and expression.holds(expression.value(figures)):
+                values.pop(labels_of(rows[lane]), None)
         check_size(sum(map(expression.holds, values.values())), MAX_SERIES)
         return Sample(
             end_ns,

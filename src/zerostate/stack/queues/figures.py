@@ -90,6 +90,7 @@ class Figures:
         self._is_coarse = len(minutes) > _MAX_FINE_MINUTES
         self._cells = ledger.cells(self.minutes, present, is_coarse=self._is_coarse)
         self._until_s = present.until_s
+        self._without_backlog = set[Lane]()
         self.rows: Final = self._rows()
 
     def _rows(self) -> dict[Lane, QueueRow]:
@@ -125,6 +126,10 @@ class Figures:
                 gaps=list(_gaps(lane, own, unmarked, overflow, abandoned)),
             )
             if not _has_known_backlog(lane, own, overflow):
+                self._without_backlog.add(lane)
+                _remove_backlog(row)
+            elif abandoned:
+                # The messages may still be there, so only the chart has the past backlog.
                 _remove_backlog(row)
             elif math.isfinite(clear_s) and not overflow:
                 row["clearNano"] = round(clear_s * NS_PER_S)
@@ -174,7 +179,7 @@ class Figures:
     ) -> list[list[QueueFigures]]:
         tally = Tally(cells, groups, groups.max() + 1, bounds)
         figures, length = self._figures(tally, bounds), len(bounds) - 1
-        if "waiting" not in self.rows[lane]:
+        if lane in self._without_backlog:
             for each in figures:
                 _remove_backlog(each)
         return [figures[at : at + length] for at in range(0, len(figures), length)]

@@ -144,15 +144,18 @@ class Settlement:
         return self.fates.where(~self.is_open)
 
     def current(self) -> Table:
-        """Return all fates, except for messages so new that their deliveries may be on their way.
+        """Return all fates, except for messages so new that a send or a delivery may be on its way.
 
-        Behind an older waiting message, they count too.
+        Behind an older waiting message, those without a delivery count too.
         """
         fates = self.fates.rows
         is_waiting = fates["state"] == State.WAITING
-        is_new = fates["queued_s"] > self._until_s - EXPORT_DELAY_S
+        arrived_s = self._until_s - EXPORT_DELAY_S
+        is_new = fates["queued_s"] > arrived_s
         has_backlog = np.isin(fates["lane"], fates["lane"][is_waiting & ~is_new])
-        return self.fates.where(~(is_waiting & is_new) | has_backlog)
+        is_counted = ~(is_waiting & is_new) | has_backlog
+        is_counted &= (fates["send"] >= 0) | (fates["sent_s"] <= arrived_s)
+        return self.fates.where(is_counted)
 
     def _with_overflow(self, known: Sequence[Subscription]) -> list[Subscription]:
         """Mark the consumers and the messages of the backlogs that have lost a part."""

@@ -233,6 +233,19 @@ def test_window_from_before_restart_neither_fires_nor_resolves(tmp_path):
     assert asyncio.run(run()) == [0, 0, 1, 1, 1, 2]
 
 
+def test_backlog_that_began_after_a_restart_fires_at_once(tmp_path):
+    async def run():
+        text = _file(_BACKLOG).replace("range: 2m", "range: 5m")
+        async with _stack(tmp_path, text) as stack:
+            _stopped_consumer(stack.jobs)
+            await stack.play(2)
+            stack.inner.restart()
+            await stack.play(5)
+            return stack.sent()
+
+    assert asyncio.run(run()) == [("firing", "emails")]
+
+
 def test_rules_of_one_evaluation_share_figures(tmp_path):
     async def run():
         async with _stack(

@@ -77,7 +77,7 @@ def test_retired_consumer_keeps_its_past_backlog():
     whole = rows(spans, 4 * 86_400)["mails", "billing"]
 
     assert figures_of(past) == {"sent": 5, "done": 1, "waiting": 4}
-    assert (whole["waiting"], gaps_of(whole)) == (0, ["retired"])
+    assert (whole.get("waiting"), gaps_of(whole)) == (None, ["retired"])
 
 
 def test_brokers_of_one_kafka_cluster_share_their_progress():

@@ -72,6 +72,13 @@ def test_message_whose_delivery_may_be_on_its_way_is_not_counted():
     assert figures_of(only(spans, 106)) == {"sent": 100, "done": 95, "waiting": 5}
 
 
+def test_message_whose_send_may_be_on_its_way_is_not_counted():
+    spans = Messages().flow(range(95))
+    spans.deliver(spans.send(97, is_exported=False), 97.1)
+
+    assert [gaps_of(only(spans, now_s)) for now_s in (100, 110)] == [[], ["sends"]]
+
+
 def test_percentiles_are_those_of_the_first_deliveries():
     spans = Messages()
     for number in range(1, 101):
