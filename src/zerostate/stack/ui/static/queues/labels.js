@@ -15,6 +15,7 @@ export const GAP_LABELS = {
   sends: "Missing sends",
   failures: "Unrecorded errors",
   overflow: "Backlog too large",
+  retired: "Consumer retired",
 };
 
 /** @param {QueueRow} row */
