@@ -396,7 +396,9 @@ def test_only_the_last_idle_groups_of_a_queue_remain_consumers():
 
     body = ask(spans, 15_000, get)
 
-    assert sum(each["waiting"] > 0 for each in body["queues"]) == 10
+    retired = [each for each in body["queues"] if "waiting" not in each]
+    assert [gaps_of(each) for each in retired] == [["retired"]] * 4
+    assert sum(each.get("waiting", 0) > 0 for each in body["queues"]) == 10
 
 
 def test_id_that_several_sends_share_matches_none():
