@@ -1,8 +1,10 @@
 """Stored incidents in real stack processes: crashes, damage, deletion, retention and triage."""
 
 import json
+import os
 import signal
 import sqlite3
+import subprocess
 import time
 from contextlib import closing
 from itertools import count
@@ -12,7 +14,7 @@ import pytest
 
 from kit.clickhouse.process import ClickHouseProcess
 from kit.processes import dying_evaluator
-from kit.processes.installed import Stack
+from kit.processes.installed import ENVIRONMENT, ZEROSTATE, Stack
 from kit.processes.namespaces import wait_until
 from kit.processes.stack import StackProcess
 from kit.stack.deletion import MARKER, files_with
@@ -24,6 +26,14 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 _PARTS = ({"length_s": 420}, {"first_s": 420})
 """The second fault spans both exports."""
+
+
+def _delete(query, url):
+    """Delete in the environment of `Stack`, which keeps its token where macOS does."""
+    command = ZEROSTATE, "trace", "delete", query, "--yes", "--url", url
+    return subprocess.run(
+        command, env=ENVIRONMENT, capture_output=True, text=True, check=False
+    )
 
 
 def _fill(data, *faults):
@@ -109,7 +119,7 @@ def test_deleted_text_is_in_no_file_and_other_incidents_remain(tmp_path, period_
         assert any(name.startswith("incidents.db") for name in files_with(tmp_path))
 
         query = f'{{ name = "{route}" }}'
-        assert main(["trace", "delete", query, "--yes", "--url", url]) == 0
+        assert _delete(query, url).returncode == 0
 
         assert files_with(tmp_path) == []
         assert MARKER not in json.dumps(stack.get("/api/zs/incidents", since="1d"))
@@ -130,7 +140,7 @@ def test_keep_expires_incidents_and_their_text(tmp_path):
         wait_until(lambda: not files_with(tmp_path), 150)
 
 
-def test_keep_incidents_outlasts_spans_and_is_saved(tmp_path, capsys):
+def test_keep_incidents_outlasts_spans_and_is_saved(tmp_path):
     data, copy = tmp_path / "data", tmp_path / "copy"
     expected = _fill(data, *FAULTS)
 
@@ -140,10 +150,9 @@ def test_keep_incidents_outlasts_spans_and_is_saved(tmp_path, capsys):
 
         def is_reported():
             incidents_at(url)
-            main(["trace", "delete", "{}", "--yes", "--url", url])
             return (
                 "incidents.db holds incidents whose spans have expired"
-                in capsys.readouterr().err
+                in _delete("{}", url).stderr
             )
 
         wait_until(is_reported)
@@ -282,7 +291,7 @@ def test_failing_evaluator_degrades_health_and_claims_nothing(tmp_path, capsys):
 def test_clickhouse_stacks_that_share_a_directory_agree(tmp_path, capsys):
     data = tmp_path / "data"
     with ClickHouseProcess(tmp_path / "clickhouse") as server:
-        env = {
+        env = os.environ | {
             "ZEROSTATE_STORE": server.url("traces"),
             "ZEROSTATE_KEEP_INCIDENTS": "90d",
         }
