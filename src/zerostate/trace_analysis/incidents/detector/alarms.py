@@ -2,7 +2,8 @@
 
 At each time step, windows of the last 1 to 12 steps are compared with the steps before them,
 for every histogram bucket that is far above the usual value. The test is a likelihood ratio of
-two proportions, so it assumes no distribution, and needs more evidence if the history is short.
+two proportions, so it assumes no distribution, and needs more evidence if the history is short,
+or has varied more than chance explains.
 """
 
 from collections.abc import Iterator
@@ -73,13 +74,14 @@ def significant_windows(
         if (first, end) in seen:
             continue
         seen.add((first, end))
-        if not table.has_bursts(first, end, column):
+        evidence = float(scores[at]) / table.dispersion(first, end, column)
+        if evidence >= thresholds.MIN_EVIDENCE:
             window = slice(table.bounds[first], table.bounds[end])
             baseline = slice(table.bounds[table.baselines[first]], window.start)
             # The lowest abnormal level that the window has, whatever other steps have.
             levels = cells["level"][window]
             level = int(levels[levels >= table.levels[column]].min())
-            yield SignificantWindow(window, baseline, level, float(scores[at]))
+            yield SignificantWindow(window, baseline, level, evidence)
 
 
 @final
@@ -166,7 +168,10 @@ class _Histograms:
         hits, usual = weights[lasts + 1] - weights[firsts], usual[start_of[is_tested]]
         share, usual_share = hits / hits[:, :1], usual / usual[:, :1]
         rise, columns = share - usual_share, np.arange(len(values))
-        is_large = rise >= test.min_rise
+        # A rise of a few requests in a thousand matters only if they were as rare before.
+        is_large = rise >= np.maximum(
+            test.min_rise, np.minimum(usual_share, thresholds.MIN_SHARE)
+        )
         if test.is_timed:
             means_s = (usual_share * np.diff(values, prepend=0)).sum(1, keepdims=True)
             is_costly = rise * values >= thresholds.MIN_ADDED_TIME_RATIO * means_s
@@ -178,10 +183,6 @@ class _Histograms:
             (columns >= lowest[is_tested, None])
             & (columns <= highest[is_tested, None])
             & is_large
-            & (
-                (share >= thresholds.MIN_RISK_RATIO * usual_share)
-                | (rise >= thresholds.CERTAIN_SHARE)
-            )
         )
         return firsts[at], lasts[at] + 1, column
 
@@ -208,19 +209,22 @@ class _Histograms:
         excess = np.log(values[columns] / largest / scale.ratio)
         return np.asarray(MIN_AFFECTED * np.maximum(excess, 0))
 
-    def has_bursts(self, first: int, end: int, column: int) -> bool:
-        """Return whether bursts of high values had already occurred repeatedly before a window.
+    def dispersion(self, first: int, end: int, column: int) -> float:
+        """Return how many times more than by chance the share of high values varied before a window.
 
-        A new burst is then normal, as with garbage collections. Values are high from the bucket
-        `column` up.
+        High values that come in bursts, as with garbage collections, are fewer independent events
+        than they seem. The baseline is divided into parts as long as the window. One or two
+        extreme parts are no habit, and may be faults themselves.
         """
-        window = self._weights[end] - self._weights[first]
-        counts, weights = (
-            np.diff(totals[self.baselines[first] : first + 1], axis=0)
-            for totals in (self._counts, self._weights)
-        )
-        is_burst = (counts[:, column] >= MIN_AFFECTED) & (
-            weights[:, column] >= weights[:, 0] * (window[column] / window[0]) / 2
-        )
-        starts = np.diff(is_burst, prepend=False) & is_burst
-        return bool(np.count_nonzero(starts) >= MIN_AFFECTED)
+        bounds = np.arange(first, self.baselines[first] - 1, first - end)[::-1]
+        counts = np.diff(self._counts[bounds], axis=0)
+        hits, sizes = counts[:, column], counts[:, 0]
+        if len(hits) < MIN_AFFECTED or not 0 < hits.sum() < sizes.sum():
+            return 1
+        extreme = np.argsort(hits - sizes * hits.sum() / sizes.sum())[
+            1 - MIN_AFFECTED :
+        ]
+        hits, sizes = np.delete(hits, extreme), np.delete(sizes, extreme)
+        share = (hits.sum() + 0.5) / (sizes.sum() + 1)
+        squares = ((hits - share * sizes) ** 2).sum()
+        return max(1, float(squares / (sizes.sum() * share * (1 - share))))

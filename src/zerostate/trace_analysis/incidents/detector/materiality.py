@@ -23,8 +23,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import STEP_S
 from zerostate.trace_analysis.reading.columns.spans import Array
 
 _MIN_LOGGED: Final = 10
-"""The fewest records of a new error, and the factor by which a known one must multiply.
-Anything less is a matter for the error groups."""
+"""The fewest additional records of an error. Anything less is a matter for the error groups."""
 
 _MIN_TAILLESS_COUNT: Final = 50
 """A step with this many observations almost surely has one of the slowest tenth."""
@@ -145,7 +144,7 @@ def _lengths_s(alarm: Alarm) -> tuple[float, float]:
 
 @requirement
 def _is_new_record(alarm: Alarm) -> bool:
-    """Return whether error log records are far more frequent per second than in the baseline.
+    """Return whether error log records are more frequent per second than in the baseline.
 
     Records per request would mislead, because sampling removes requests but not their log records.
     """
@@ -154,10 +153,9 @@ def _is_new_record(alarm: Alarm) -> bool:
         alarm.abnormal["count"].sum(),
         baseline["count"][baseline["level"] > 0].sum(),
     )
-    rate, usual = np.divide(counts, lengths_s)
+    added = counts[0] - counts[1] * lengths_s[0] / lengths_s[1]
     return bool(
-        counts[0] >= _MIN_LOGGED
-        and rate >= _MIN_LOGGED * usual
+        added >= _MIN_LOGGED
         and rate_evidence(counts, lengths_s) >= thresholds.MIN_RANGE_EVIDENCE
     )
 
@@ -215,8 +213,7 @@ def _displaces_successes(alarm: Alarm, series: int | None = None) -> bool:
     )
     counts = now["weight"].sum() / unit, before["weight"].sum() / unit
     return bool(
-        abnormal_rate >= thresholds.MIN_RISK_RATIO * usual_abnormal
-        and usual - rate >= expected_drop / 2
+        usual - rate >= expected_drop / 2 > 0
         and rate_evidence(counts, lengths_s) >= thresholds.MIN_EVIDENCE * 2 / 3
     )
 

@@ -15,7 +15,7 @@ import numpy as np
 from zerostate.trace_analysis.incidents.detector.batch import StepBatch
 from zerostate.trace_analysis.incidents.detector.progress import ended
 from zerostate.trace_analysis.incidents.detector.records import Change, Progress, Status
-from zerostate.trace_analysis.incidents.detector.traffic import silence_track
+from zerostate.trace_analysis.incidents.detector.traffic import silence_track, totals
 from zerostate.trace_analysis.incidents.measure.summaries import (
     Flag,
     has_flag,
@@ -103,7 +103,7 @@ def _scan(
             each.is_open or last_s < each.progress.end_s - 1 for each in earlier
         ):
             continue
-        gap = _unusual_gap(track, cells[: at + 1], earlier, batch.step_s)
+        gap = _unusual_gap(track, cells[: at + 1], earlier, batch)
         if gap and not _is_renamed_by_upgrade(track, gap, batch):
             change = _change(track, gap, batch.step_s)
             if batch.since_s <= change.alarm_s and last_s + gap.wait_s < next_s:
@@ -113,10 +113,31 @@ def _scan(
 
 @rule
 def _unusual_gap(
-    track: Track, requests: Array, earlier: Sequence[Change], step_s: int
+    track: Track, requests: Array, earlier: Sequence[Change], batch: StepBatch
 ) -> Gap | None:
-    judge = missed_runs if track.series.operation else steady_gap
-    return judge(requests, earlier, step_s)
+    step_s = batch.step_s
+    if not track.series.operation:
+        return steady_gap(requests, earlier, step_s)
+    if not _runs_in_every_step(requests, step_s):
+        return missed_runs(requests, earlier, step_s)
+    gap = steady_gap(requests, earlier, step_s)
+    if gap is None:
+        return None
+    # If the whole service is silent, its own track says so.
+    edges_s = gap.last_s + np.array([step_s, gap.wait_s])
+    [others] = totals(batch.traffic.requests(silence_track(track.series)), edges_s)
+    return gap if others else None
+
+
+def _runs_in_every_step(cells: Array, step_s: int) -> bool:
+    """Return whether a job has run regularly, but too often for the steps to show its period."""
+    if step_s > STEP_S or not has_flag(cells[-1:], Flag.IS_JOB).all():
+        return False
+    end_s = last_starts_s(cells).max() // step_s * step_s
+    minutes_s = np.arange(-thresholds.MIN_SERVICE_PRESENCE_S, 1, 60)
+    runs = totals(cells, end_s + minutes_s, "count")
+    is_frequent = runs.min() * _PERIOD_STEPS[0] * step_s >= 60  # noqa: PLR2004  # a minute
+    return bool(is_frequent and np.ptp(runs) <= max(1, _JOB_REGULARITY[1] * runs.min()))
 
 
 def _is_renamed_by_upgrade(track: Track, gap: Gap, batch: StepBatch) -> bool:
@@ -152,8 +173,11 @@ def _long_gaps(
     is_long = gaps_s >= max(thresholds.MIN_GAP_S, 2 * batch.step_s)
     if not (is_long := is_long & (nexts_s >= batch.since_s)).any():
         return
-    may_be_unusual = may_be_missed_run if track.series.operation else may_be_silence
-    is_suspect = may_be_unusual(cells, gaps_s, batch.step_s)
+    is_suspect = np.zeros(len(cells), bool)
+    if track.series.operation:
+        is_suspect |= may_be_missed_run(cells, gaps_s, batch.step_s)
+    if not track.series.operation or has_flag(cells, Flag.IS_JOB).any():
+        is_suspect |= may_be_silence(cells, gaps_s, batch.step_s)
     for at in np.flatnonzero(is_long).tolist():
         yield at, float(lasts_s[at]), float(nexts_s[at]), bool(is_suspect[at])
 

@@ -17,6 +17,7 @@ from zerostate.trace_analysis.incidents.shared.facts import define
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     DAY_S,
     MIN_AFFECTED,
+    MIN_GAP_S,
     MIN_SERVICE_PRESENCE_S,
 )
 
@@ -57,6 +58,10 @@ def judge(context: HoldContext) -> Iterator[BoundedHold]:
             yield BoundedHold(
                 hold, stop=Stop.AMBIGUOUS if is_doubted else Stop.IN_PRODUCTION
             )
+    # A job with a longer period is no batch.
+    is_frequent = not change.track.series.operation or change.usual_gap_s < MIN_GAP_S
+    if change.share == 1 and is_frequent and _may_have_finished(context):
+        yield BoundedHold(Hold(_RULE, _FINISHED(), change.alarm_s, is_final=True))
     if change.track.series.operation or change.share < 1:
         return
     outages = [Interval(e.start_s, e.progress.end_s) for e in context.outages]
@@ -65,8 +70,6 @@ def judge(context: HoldContext) -> Iterator[BoundedHold]:
         yield BoundedHold(hold, stop=Stop.IN_PRODUCTION)
     if context.is_alive and not context.is_worker:
         yield from _without_users(context)
-    if _may_have_finished(context):
-        yield BoundedHold(Hold(_RULE, _FINISHED(), change.alarm_s, is_final=True))
 
 
 def _without_users(context: HoldContext) -> Iterator[BoundedHold]:

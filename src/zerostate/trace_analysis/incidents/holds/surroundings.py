@@ -30,6 +30,7 @@ class Surroundings:
         probes: The health checks of the service.
         calls: The calls and messages that the service received.
         others: For each other entry point and for health checks, the series of the requests.
+            The jobs of a service are apart, because they go on without its users.
     """
 
     def __init__(
@@ -58,15 +59,19 @@ class Surroundings:
         own = self.traffic.requests(change.track)
         if operation and has_flag(own, Flag.IS_JOB).any():
             self.calls.clear()
-        # Consumers keep working on their backlog after all traffic has stopped.
+        # Consumers keep working on their backlog after all traffic has stopped, but nothing
+        # feeds their scheduled jobs.
+        codes = np.unique(cells["series"][has_flag(cells, Flag.IS_JOB)])
+        jobs = set(map(self.traffic.series.__getitem__, codes))
         callees = {each.subsystem for each in edges if each.subsystem != each.service}
-        self.others: Final[dict[str, set[Series]]] = {}
+        self.others: Final[dict[tuple[str, bool], set[Series]]] = {}
         for each in self.before:
             is_own = each.service == service and operation in ("", each.operation)
+            is_fed = each.service in callees and each not in jobs
             if each.signal is Signal.REQUEST and (
-                is_probe(each) or not (is_own or each.service in callees)
+                is_probe(each) or not (is_own or is_fed)
             ):
-                self.others.setdefault(each.service, set()).add(each)
+                self.others.setdefault((each.service, each in jobs), set()).add(each)
 
     @property
     def demand(self) -> set[Series]:

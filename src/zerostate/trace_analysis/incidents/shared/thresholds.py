@@ -33,11 +33,13 @@ MIN_RANGE_EVIDENCE: Final = 6.0
 """One test of a given time range needs less evidence than a search of all ranges."""
 
 MIN_SHARE: Final = 0.05
+"""The share of abnormal observations must rise by this much."""
+
 MIN_RISK_RATIO: Final = 3
-"""The share of abnormal observations must rise by this much, and by this factor."""
+"""A share that is this many times another is a different state of affairs. It opens no change."""
 
 CERTAIN_SHARE: Final = 0.5
-"""A majority. A rise of this much needs no ratio, which a high baseline could not reach."""
+"""A majority."""
 
 MOST_SHARE: Final = 0.7
 """The share of requests that must fit a pattern, such as one host or one table. The others

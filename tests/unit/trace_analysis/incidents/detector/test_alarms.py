@@ -85,13 +85,13 @@ def test_heavy_tails_raise_no_alarm_in_a_day():
     [
         (0, 60, True),
         (0, 40, False),
-        (100, 310, True),
-        (100, 290, False),
-        (400, 910, True),
-        (400, 890, False),
+        (100, 200, True),
+        (400, 530, True),
+        (400, 440, False),
+        (650, 950, True),
     ],
 )
-def test_share_must_rise_by_a_margin_and_by_a_ratio_or_a_half(usual, hits, is_alarm):
+def test_share_must_rise_by_a_margin_whatever_it_was(usual, hits, is_alarm):
     found = _alarm_steps([(usual, 1_000)] * 20 + [(hits, 1_000)])
 
     assert found == ([20] if is_alarm else [])
@@ -135,6 +135,29 @@ def test_burst_that_keeps_recurring_is_normal(bursts, is_alarm):
     found = _alarm_steps(cycle * (bursts + 1))
 
     assert (20 * bursts + 19 in found) == is_alarm
+
+
+@pytest.mark.parametrize(("swing", "is_alarm"), [(0, True), (100, False)])
+def test_rise_is_judged_by_the_variation_of_the_baseline(swing, is_alarm):
+    swings = np.random.default_rng(1).choice([-swing, swing], 40)
+    baseline = [(300 + each, 1_000) for each in swings]
+
+    assert (40 in _alarm_steps([*baseline, (450, 1_000)])) == is_alarm
+
+
+def test_recurring_bursts_delay_an_outage_but_do_not_hide_it():
+    cycle = [(20, 20)] + [(0, 20)] * 19
+
+    found = _alarm_steps(cycle * 4 + [(20, 20)] * 12)
+
+    assert [each for each in found if each >= 80] == list(range(86, 92))
+
+
+@pytest.mark.parametrize(("usual", "is_alarm"), [(0, True), (400, False)])
+def test_rise_below_five_points_must_double_the_share(usual, is_alarm):
+    steps = [(usual, 10_000)] * 20 + [(usual + 300, 10_000)]
+
+    assert bool(_alarm_steps(steps, _FAILING._replace(min_rise=0.005))) == is_alarm
 
 
 def test_alarms_come_only_from_failing_steps_since_the_first_step():

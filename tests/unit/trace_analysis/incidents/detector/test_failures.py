@@ -310,7 +310,7 @@ def test_new_error_that_is_only_logged_is_an_incident():
         records(_TEXT, range(300, 400, 2), severity=_WARN),
         records(_TEXT, range(0, 600, 2)),
         records(_TEXT, range(300, 309)),
-        records(_TEXT, [*range(0, 300, 7), *range(300, 400)]),
+        records(_TEXT, [*range(0, 600, 7), *range(300, 400, 7)]),
     ],
     ids=["warnings", "standing", "few", "known"],
 )
