@@ -63,6 +63,23 @@ def test_every_link_of_the_navigation_is_visible(
     assert hidden_px == 0
 
 
+@pytest.mark.parametrize("first_width", [390, 1_280])
+@pytest.mark.parametrize("path", ["queues", "about"])
+def test_current_link_is_visible_on_a_narrow_screen(
+    page: Page, ui: str, path: str, first_width: int
+) -> None:
+    page.set_viewport_size({"width": first_width, "height": 844})
+    tags = {"scopes": [{"tags": ["peer.id"]}], "metrics": {}}
+    page.route("**/search/tags?scope=span", lambda route: route.fulfill(json=tags))
+    page.goto(f"{ui}/{path}")
+    expect(page.locator("body")).to_contain_class("has-peers")
+
+    page.set_viewport_size({"width": 390, "height": 844})
+
+    link = page.get_by_label("Main").locator("[aria-current]")
+    expect(link).to_be_in_viewport(ratio=0.99)
+
+
 def test_header_is_one_row_with_the_links_of_the_task_network(
     page: Page, ui: str
 ) -> None:

@@ -8,7 +8,7 @@ import { ageListener } from "./base/data_age.js";
 import { storedReader } from "./base/evaluation.js";
 import { notice } from "./base/dom.js";
 import { listenForKeys } from "./base/keyboard.js";
-import { updateLinks, updateNavigation, viewUrl } from "./base/navigation.js";
+import { followCurrentLink, updateLinks, updateNavigation, viewUrl } from "./base/navigation.js";
 import { errorNotice } from "./base/page.js";
 import { routePath, withPrefix } from "./base/prefix.js";
 import { checkHealth, showWarnings } from "./base/warnings.js";
@@ -142,5 +142,6 @@ document.addEventListener("drop", async (event) => {
   importFiles(files, navigate);
 });
 
+followCurrentLink();
 window.addEventListener("popstate", () => void render());
 void render();

@@ -99,6 +99,12 @@ export function updateNavigation(signal) {
   if (!document.body.classList.contains("has-peers")) detectPeers(signal).catch(() => {});
 }
 
+/** Keep the current view's link in view when the window is resized, or other links appear or grow. */
+export function followCurrentLink() {
+  const sizes = new ResizeObserver(revealCurrentLink);
+  for (const part of document.querySelectorAll(".top nav, .top nav > *")) sizes.observe(part);
+}
+
 /** Scroll the navigation, which overflows on narrow screens, to the current view's link. */
 function revealCurrentLink() {
   const link = document.querySelector(".top nav a[aria-current]");
@@ -113,5 +119,4 @@ async function detectPeers(signal) {
     PEER_ATTRIBUTES.some((key) => tags.includes(key)),
   );
   document.body.classList.toggle("has-peers", hasPeers || isTruncated);
-  if (hasPeers || isTruncated) revealCurrentLink();
 }
