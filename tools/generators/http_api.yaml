@@ -279,8 +279,9 @@ fields:
   TracedMessages.endToEndNs: from the first send to the end of the last consumer; null without a delivery
   TracedMessages.truncated: "`true` if a limit was reached, so messages and deliveries may be missing"
   TracedMessage.waitNs: from the end of the send, or the due time, to the first delivery
+  TracedMessage.deliveries: includes those of the retries that a consumer has sent
   TracedMessage.endToEndNs: includes the messages that its consumers have sent
-  DeliveryGroup.outcome: "`completed` if the span records no error"
+  DeliveryGroup.outcome: "`failed` as in Queues; `unfinished` if the span has not ended"
   DeliveryGroup.attempts: the deliveries that have this service, name, outcome and error
   DeliveryAttempt.afterNs: since the start of the send
   OutlineSummaries.events: offsets in ns from the span's start and names, by span ID

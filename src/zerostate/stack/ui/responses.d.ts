@@ -273,7 +273,7 @@ export interface DeliveryAttempt {
 export interface DeliveryGroup {
   service: string;
   name: string;
-  /** `completed` if the span records no error */
+  /** `failed` as in Queues; `unfinished` if the span has not ended */
   outcome: "completed" | "failed" | "unfinished";
   error: string;
   /** the deliveries that have this service, name, outcome and error */
@@ -1888,6 +1888,7 @@ export interface TracedMessage {
   waitNs: number | null;
   /** includes the messages that its consumers have sent */
   endToEndNs: number | null;
+  /** includes those of the retries that a consumer has sent */
   deliveries: DeliveryGroup[];
 }
 

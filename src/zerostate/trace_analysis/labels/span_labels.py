@@ -2,6 +2,7 @@
 
 from zerostate.trace_analysis.labels.span_summary import MAX_SUMMARY_CHARS
 from zerostate.trace_analysis.reading.call_status import http_status
+from zerostate.trace_analysis.reading.roles import sends_message
 from zerostate.trace_analysis.reading.span_kind import Kind
 from zerostate.trace_analysis.reading.standard_form import SpanFacts
 from zerostate.trace_analysis.reading.tables import conventions as keys
@@ -11,7 +12,9 @@ from zerostate.trace_analysis.reading.tables.dialects import THROWN
 
 def is_queue_span(span: SpanFacts) -> bool:
     """Return whether a span sends or consumes a message. Those between peers belong to tasks."""
-    is_messaging = span.kind in (Kind.PRODUCER, Kind.CONSUMER)
+    is_messaging = span.kind == Kind.CONSUMER or sends_message(
+        span.kind, span.attributes
+    )
     return is_messaging and not span.scope.startswith(keys.NETWORK_SCOPE)
 
 

@@ -75,7 +75,9 @@ def events_of(spans: Spans, requests: RequestColumns) -> Table:
     received["is_certain"] = deliveries.is_certain
     received["is_retry"] = messages.awaits_retry[jobs]
     received["is_dead_lettered"] = _are_dead_lettered(requests)
-    received["has_failed"] = requests.outcome[jobs] == Outcome.FAILED
+    received["has_failed"] = (
+        requests.outcome[messages.reporters[jobs]] == Outcome.FAILED
+    )
     # The id on the span of a batch is at best that of one of its messages.
     received["message_id"][messages.batch_sizes[jobs] > 1] = 0
     return events.where(~spans.column("network", bool)[at])

@@ -45,9 +45,13 @@ class Jobs:
         codes: The lane of each job.
     """
 
-    def __init__(self, events: Table, consumers: Collection[Lane]) -> None:
-        """`consumers` are the lanes that are known from earlier events."""
-        events = events._replace(lanes=_with_needed_clusters(events.lanes, consumers))
+    def __init__(self, events: Table, consumers: Collection[Lane] | None) -> None:
+        """`consumers` are the lanes that are known from earlier events.
+
+        With None, every receiver is a consumer, since a few traces cannot show which are regular.
+        """
+        lanes = _with_needed_clusters(events.lanes, consumers or ())
+        events = events._replace(lanes=lanes)
         self._events, rows = events, events.rows
         self._rows = rows
         self.lanes: Final[dict[Lane, int]] = {}
@@ -65,8 +69,9 @@ class Jobs:
         is_kept = ~self._are_redundant(at, sends)
         at, sends = at[is_kept], sends[is_kept]
         codes = self._lanes_of(at, sends)
-        is_kept = self._are_regular(at, sends, codes, consumers)
-        at, sends, codes = at[is_kept], sends[is_kept], codes[is_kept]
+        if consumers is not None:
+            is_kept = self._are_regular(at, sends, codes, consumers)
+            at, sends, codes = at[is_kept], sends[is_kept], codes[is_kept]
 
         above = self._earlier_attempts(at, sends, codes)
         resends, senders = self._resends(at)

@@ -39,6 +39,16 @@ def test_stopped_consumer_has_a_backlog_with_the_age_of_its_oldest_message():
     assert ("clearNano" in row, row["estimated"], row["gaps"]) == (False, False, [])
 
 
+def test_error_that_only_the_inner_span_of_a_delivery_records_fails_its_message():
+    spans = Messages()
+    for at_s, errors in (1, ["full"]), (2, ["full", None]):
+        outer = spans.deliver(spans.send(at_s), at_s + 0.1, time_s=0.5)
+        for number, error in enumerate(errors):
+            spans.deliver(outer, at_s + 0.2 + number / 10, error=error)
+
+    assert figures_of(only(spans, 60)) == {"sent": 2, "done": 1, "failed": 1}
+
+
 def test_backlog_counts_messages_from_before_the_range():
     row = only(stopped(), 7_200, first_s=6_000)
 

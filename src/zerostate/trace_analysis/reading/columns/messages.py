@@ -219,6 +219,25 @@ class MessageColumns:
         )
 
     @cached_property
+    def _is_inner(self) -> Array:
+        """A mask of the workers that a second instrumentation has recorded, or that are steps of a batch."""
+        is_nested = self.is_worker & self.is_worker[self._parents]
+        return np.asarray(is_nested & self._is_like_parent & (self._queues != 0))
+
+    @cached_property
+    def reporters(self) -> Array:
+        """For each span, the index of the one that has the outcome of its delivery.
+
+        A framework may catch an error before the span of its client library sees it.
+        """
+        at = np.flatnonzero(self._is_inner & (self.batch_sizes[self._parents] == 1))
+        at = at[largest_of(self._parents[at], at)]
+        at = at[self._rows["failed"][at]]
+        reporters = self._index.copy()
+        reporters[self._parents[at]] = at
+        return reporters
+
+    @cached_property
     def deliveries(self) -> Deliveries:
         """The deliveries. Those of other spans than workers count only if their send is found."""
         rows, is_worker = self._rows, self.is_worker
@@ -233,9 +252,7 @@ class MessageColumns:
         is_link &= ~self._may_send[owners] & (keys != rows["parent"][owners])
         owners, keys, targets, counts = (each[is_link] for each in self._links)
         has_links = np.bincount(owners, minlength=len(rows)) > 0
-        # Either a second instrumentation has recorded the span, or it is a step of a batch.
-        is_inner = is_worker & is_worker[self._parents] & self._is_like_parent
-        is_inner &= self._queues != 0
+        is_inner = self._is_inner
         is_certain = is_worker & ~self._with_child(is_inner & has_links)
         is_single = is_certain & (is_handed | ~(has_links | is_inner))
 

@@ -1,12 +1,18 @@
 """Tests for the messages of a trace."""
 
+import json
+from collections import Counter
+from dataclasses import replace
+
 import pytest
 
+from conformance.jobs.recorded import load_recordings
 from kit.stack.message_spans import POISON, chain, poison, processed, sent
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trace_id
 from kit.stack.temp_store import query_client
 from zerostate.cli.trace.messages import message_lines
 from zerostate.stack.api.native.trace import messages
+from zerostate.stack.otlp import SpanKind, decode_json
 
 
 def get(trace, *groups, path="messages"):
@@ -62,6 +68,73 @@ def test_identical_deliveries_are_grouped(spans):
     [message] = get(1, *spans)["messages"]
 
     assert deliveries(message) == [("failed", POISON, 75)]
+
+
+def resent_twice():
+    """Return three linked traces with an attempt each. The first two send the message anew."""
+    spans = [sent(1, 1, "orders")]
+    for trace, error in (2, POISON), (3, POISON), (4, ""):
+        start_ms, sender = 1000 * trace, (trace - 1, 1 if trace == 2 else 2)
+        spans.append(
+            processed(trace, 1, "orders", error, links=(sender,), start_ms=start_ms)
+        )
+        if error:
+            spans.append(sent(trace, 2, "orders", parent=1, start_ms=start_ms))
+    return spans
+
+
+@pytest.mark.parametrize("opened", [1, 2, 3, 4])
+def test_resends_are_attempts_of_one_message(opened):
+    [message] = get(opened, of_service("shop", *resent_twice()))["messages"]
+
+    assert message["traceId"] == trace_id(1).hex()
+    assert deliveries(message) == [("failed", POISON, 2), ("completed", "", 1)]
+
+
+def test_first_resend_stands_for_a_message_whose_send_is_missing():
+    marked = (("messaging.destination.name", "orders"), ("celery.state", "RETRY"))
+    spans = [replace(each, attributes=marked) for each in resent_twice()[1:-1]]
+
+    [message] = get(4, of_service("shop", *spans, resent_twice()[-1]))["messages"]
+
+    assert message["traceId"] == trace_id(2).hex()
+    assert deliveries(message) == [("failed", POISON, 1), ("completed", "", 1)]
+
+
+@pytest.mark.parametrize("system", ["celery", "bullmq", "kafka-java", "kafkajs"])
+def test_recorded_email_that_is_given_up_is_one_message_with_three_failures(system):
+    exports = load_recordings()[system].exports()
+    batches = (decode_json(json.dumps(each).encode()).batch for each in exports)
+    groups = [group for each in batches for group in each.resource_spans]
+    spans = [e for group in groups for scope in group.scope_spans for e in scope.spans]
+    emails = (each for each in spans if "email" in each.name)
+    workers = Counter(e.trace_id for e in emails if e.kind == SpanKind.CONSUMER)
+    retried = next(trace for trace, count in workers.items() if count == 3)
+
+    body = get(int.from_bytes(retried), *groups)
+
+    [email] = [each for each in body["messages"] if each["topic"] != "emails-dlt"]
+    outcomes = [e["outcome"] for e in email["deliveries"] for _ in e["attempts"]]
+    assert outcomes == ["failed"] * 3
+
+
+def test_client_span_that_sends_is_a_message():
+    operation = (("messaging.operation.type", "send"),)
+    send = replace(sent(1, 1, "orders", attributes=operation), kind=SpanKind.CLIENT)
+    spans = of_service("shop", send, processed(2, 1, "orders", links=((1, 1),)))
+
+    assert get(1, spans, path="outline")["hasQueueSpans"]
+    assert deliveries(get(1, spans)["messages"][0]) == [("completed", "", 1)]
+
+
+def test_poll_beside_the_worker_is_no_delivery():
+    operation = (("messaging.operation.type", "receive"),)
+    poll = processed(2, 1, "orders", links=((1, 1),), attributes=operation)
+    worker = processed(3, 1, "orders", links=((1, 1),), start_ms=5)
+
+    for receivers in (poll,), (poll, worker):
+        spans = of_service("shop", sent(1, 1, "orders"), *receivers)
+        assert deliveries(get(1, spans)["messages"][0]) == [("completed", "", 1)]
 
 
 def test_batch_has_all_its_messages_and_a_sender_only_its_own():

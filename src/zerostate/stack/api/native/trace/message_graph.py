@@ -1,138 +1,150 @@
-"""The sends and deliveries of some traces, tied together by parents and links."""
+"""The messages of some traces with their stored spans, as the model of Queues matches them."""
 
+import math
 from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import final
+from typing import NamedTuple, final
 
-from zerostate.stack.api.native.trace.trace_schemas import (
-    DeliveryOutcome,
-)
+import numpy as np
+
 from zerostate.stack.otlp import SpanKind
-from zerostate.stack.store import StoredSpan, Trace
-from zerostate.stack.store.model.standard_spans import facts_of
-from zerostate.trace_analysis.labels.span_labels import is_queue_span
-from zerostate.trace_analysis.reading.schedules import UNSCHEDULED, schedule_of
-from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
-from zerostate.trace_analysis.reading.standard_form import SpanFacts, standard_form
-from zerostate.trace_analysis.reading.timed_spans import TimedSpan, parents_first
+from zerostate.stack.store import StoredSpan
+from zerostate.stack.store.model.span_records import columns_of
+from zerostate.stack.store.queries.span_samples import Converted, joined
+from zerostate.trace_analysis.queues.events import events_of
+from zerostate.trace_analysis.queues.jobs import Jobs
+from zerostate.trace_analysis.queues.table import Table
+from zerostate.trace_analysis.reading.columns.requests import RequestColumns
+from zerostate.trace_analysis.reading.columns.spans import (
+    Spans,
+    by_start,
+    find,
+    keys_of,
+    roots,
+)
 from zerostate.units import NS_PER_S
 
-SpanKey = tuple[bytes, bytes]
-"""A trace id and a span id."""
 
-
-@dataclass(eq=False, slots=True)
-class QueueSpan:
-    """A producer span or a consumer span.
-
-    Attributes:
-        sources: The spans that may have sent the messages that it consumes or results from.
-        sends: For a consumer, the producer spans below it.
-    """
+class Event(NamedTuple):
+    """A send or a delivery with its span. `key` and `other` are the fields of `EVENT`."""
 
     row: StoredSpan
-    facts: SpanFacts
-    sources: list[SpanKey]
-    sends: list[SpanKey] = field(default_factory=list)
-
-    @property
-    def key(self) -> SpanKey:
-        return self.row.span.trace_id, self.row.span.span_id
-
-    @property
-    def parent_key(self) -> SpanKey:
-        return self.row.span.trace_id, self.row.span.parent_span_id
-
-    @property
-    def start_ns(self) -> int:
-        return self.row.span.start_ns
-
-    @property
-    def end_ns(self) -> int:
-        return self.start_ns + self.row.span.duration_ns
+    key: int
+    other: int
+    due_in_s: float
+    has_failed: bool
 
     @property
     def due_ns(self) -> int | None:
-        kind, attributes = self.facts.kind, self.facts.attributes
-        due_in_s = schedule_of(kind, attributes, self.start_ns, 0).due_in_s
-        if due_in_s == UNSCHEDULED.due_in_s:
+        if math.isinf(self.due_in_s):
             return None
-        return self.start_ns + round(due_in_s * NS_PER_S)
+        return self.row.span.start_ns + round(self.due_in_s * NS_PER_S)
 
-    @property
-    def outcome(self) -> DeliveryOutcome:
-        state = self.facts.attributes.get(STATE_ATTRIBUTE)
-        if state in (SpanState.RUNNING, SpanState.ABANDONED):
-            return "unfinished"
-        return "completed" if self.facts.error is None else "failed"
+
+@dataclass(eq=False, slots=True)
+class Message:
+    """A send and what followed from it. Events are in time order.
+
+    Attributes:
+        source: The span of the delivery that has sent it.
+        causes: The messages of that delivery.
+        effects: The messages that its own deliveries have sent.
+    """
+
+    send: Event
+    resends: list[Event] = field(default_factory=list)
+    deliveries: list[Event] = field(default_factory=list)
+    source: StoredSpan | None = None
+    causes: list["Message"] = field(default_factory=list)
+    effects: list["Message"] = field(default_factory=list)
 
 
 @final
 class MessageGraph:
-    """The messages of the traces that were added. A message is known by its producer span."""
+    """The messages of the spans that were added.
+
+    Attributes:
+        messages: In time order.
+        receivers: The spans that may deliver a message, even if its send is not known.
+    """
 
     def __init__(self) -> None:
-        self.sends: dict[SpanKey, QueueSpan] = {}
-        self.consumers: defaultdict[SpanKey, list[QueueSpan]] = defaultdict(list)
+        self.messages: list[Message] = []
+        self.receivers: list[StoredSpan] = []
+        self._spans = Spans.of([])
+        self._stored: dict[int, StoredSpan] = {}
 
-    def add(self, trace: Trace) -> None:
-        spans = [row.span for row in trace.spans]
-        timed = [TimedSpan(s.span_id, s.parent_span_id, 0, 0, None) for s in spans]
-        enclosing: dict[int | None, QueueSpan | None] = {None: None}
-        for index, parent in parents_first(timed).items():
-            row = trace.spans[index]
-            outer = enclosing[index] = enclosing[parent]
-            facts = standard_form(facts_of(row))
-            if not is_queue_span(facts):
-                continue
-            span = QueueSpan(row, facts, outer.sources if outer else [])
-            if facts.kind == SpanKind.PRODUCER:
-                self.sends[span.key] = span
-                if outer:
-                    outer.sends.append(span.key)
-            elif sources := self._sources(span, outer):
-                span.sources, enclosing[index] = sources, span
-                for source in sources:
-                    self.consumers[source].append(span)
+    def add(self, rows: Sequence[StoredSpan]) -> None:
+        """Add whole traces, and match all spans anew, since a message may turn out to be a retry."""
+        part = columns_of(rows)
+        keys = keys_of([(row.span.trace_id, row.span.span_id) for row in rows])
+        is_server = np.array([row.span.kind == SpanKind.SERVER for row in rows])
+        keys = part.rows["key"][part.locate(keys, is_server)]
+        self._stored.update(zip(keys.tolist(), rows, strict=True))
+        self._spans = joined(
+            [
+                Converted(e.rows, e.shapes, e.origins, e.links)
+                for e in (self._spans, part)
+            ]
+        )
+        self._match(self._spans)
 
-    def _sources(self, consumer: QueueSpan, outer: QueueSpan | None) -> list[SpanKey]:
-        sources = [(link.trace_id, link.span_id) for link in consumer.row.span.links]
-        if consumer.parent_key in self.sends:
-            sources.append(consumer.parent_key)
-        # A framework processes what its client library has received. Of a batch, it may be any part.
-        if not sources and outer and outer.key == consumer.parent_key:
-            return outer.sources if len(outer.sources) == 1 else []
-        return list(dict.fromkeys(sources))
-
-    def next_sends(self, send: SpanKey) -> list[SpanKey]:
-        """Return the messages that the consumers of a message have sent."""
-        return [key for consumer in self.consumers[send] for key in consumer.sends]
-
-    def messages(self, keys: list[SpanKey]) -> list[QueueSpan]:
-        """Return the sends among `keys` by start time, without the undelivered ones that failed or only wrap another."""
-        wrappers = {send.parent_key for send in self.sends.values()}
-        sends = [
-            send
-            for send in map(self.sends.__getitem__, keys)
-            if self.consumers[send.key]
-            or (send.facts.error is None and send.key not in wrappers)
+    def _match(self, spans: Spans) -> None:
+        requests, keys = RequestColumns(spans), spans.rows["key"]
+        table = events_of(spans, requests)
+        if not len(table.rows):
+            return
+        table = table._replace(rows=by_start(table.rows))
+        at, is_send = find(keys, table.rows["key"]), table.rows["is_send"]
+        shown = keys[requests.messages.reporters[at]].tolist()
+        fields = table.rows[list(Event._fields[1:])].tolist()
+        events = [
+            Event(self._stored[key], *own)
+            for key, own in zip(shown, fields, strict=True)
         ]
-        return sorted(sends, key=lambda send: (send.start_ns, send.key))
+        jobs = Jobs(table, None)
+        messages = _messages(events, table, jobs)
+        self.messages = list(messages.values())
+        self.receivers = [self._stored[key] for key in keys[np.unique(at[~is_send])]]
 
-    def deliveries(self, send: QueueSpan) -> list[QueueSpan]:
-        """Return the consumer spans of a message by start time. Of nested ones, the innermost counts."""
-        consumers = self.consumers[send.key]
-        wrappers = {consumer.parent_key for consumer in consumers}
-        inner = (consumer for consumer in consumers if consumer.key not in wrappers)
-        return sorted(inner, key=lambda consumer: (consumer.start_ns, consumer.key))
+        workers = at[jobs.members[~is_send[jobs.members]]]
+        above = requests.parents.copy()
+        # The search for the delivery above a send ends at the nearest one.
+        above[workers] = workers
+        sources = roots(above)[at]
+        is_caused = np.isin(sources, workers)
+        self._connect(
+            (message, int(keys[sources[send]]))
+            for send, message in messages.items()
+            if is_caused[send]
+        )
 
-    def last_end_ns(self, sends: list[SpanKey]) -> int | None:
-        """Return the end of the last consumer of some messages and of all that result from them."""
-        chain, seen = list(sends), set(sends)
-        # Breadth-first traversal: the list grows during iteration.
-        for send in chain:
-            unseen = set(self.next_sends(send)) - seen
-            chain += unseen
-            seen |= unseen
-        ends_ns = (each.end_ns for send in chain for each in self.consumers[send])
-        return max(ends_ns, default=None)
+    def _connect(self, sources: Iterable[tuple[Message, int]]) -> None:
+        """Tie messages to their causes, given the key of the delivery that has sent each."""
+        delivered: defaultdict[int, list[Message]] = defaultdict(list)
+        for message in self.messages:
+            for delivery in message.deliveries:
+                delivered[delivery.key].append(message)
+        for message, key in sources:
+            message.source, message.causes = self._stored[key], delivered[key]
+            for cause in message.causes:
+                cause.effects.append(message)
+
+
+def _messages(events: Sequence[Event], table: Table, jobs: Jobs) -> dict[int, Message]:
+    """Return the messages by the index of their send. If that is missing, the first resend stands in."""
+    is_send, sends = table.rows["is_send"], jobs.sends.tolist()
+    originals = np.setdiff1d(np.flatnonzero(is_send), jobs.members).tolist()
+    messages = {each: Message(events[each]) for each in originals}
+    # An attempt and its resend may have the same start, so the order cannot tell them apart.
+    is_kept = ~np.isin(jobs.members, jobs.firsts[jobs.sends < 0])
+    members = np.column_stack([jobs.members, jobs.owners])[is_kept]
+    for member, job in sorted(members.tolist()):
+        if sends[job] in messages:
+            message = messages[sends[job]]
+            own = message.resends if is_send[member] else message.deliveries
+            own.append(events[member])
+        elif is_send[member]:
+            sends[job], messages[member] = member, Message(events[member])
+    return dict(sorted(messages.items()))

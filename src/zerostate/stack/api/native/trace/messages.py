@@ -2,13 +2,14 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from operator import attrgetter
 from typing import Final, TypeVar, final
 
 from zerostate.stack.api.native.trace.message_graph import (
+    Event,
+    Message,
     MessageGraph,
-    QueueSpan,
-    SpanKey,
 )
 from zerostate.stack.api.native.trace.trace_schemas import (
     DeliveryAttempt,
@@ -22,10 +23,14 @@ from zerostate.stack.selection.fitting import (
     fitting_traces,
     within_budget,
 )
-from zerostate.stack.store import Reader, Trace
+from zerostate.stack.store import Reader, StoredSpan, Trace
 from zerostate.stack.store.context.omissions import has_omission
+from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.labels.span_labels import error_text
 from zerostate.trace_analysis.reading.calls import queue_of
+from zerostate.trace_analysis.reading.columns.spans import keys_of
+from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
+from zerostate.trace_analysis.reading.standard_form import standard_form
 
 MAX_MESSAGES: Final = 50
 """Each message may be in a trace of its own, which costs a search for links."""
@@ -43,101 +48,107 @@ async def traced_messages(reader: Reader, trace: Trace) -> TracedMessages:
     """Return the messages of a trace, those that led to them, and all that followed from either."""
     if len(trace.spans) > MAX_READ_SPANS:
         return {"messages": [], "endToEndNs": None, "truncated": True}
-    search = _Search(reader)
+    search = _Search(reader, trace.trace_id)
     await search.run(trace)
     return await asyncio.to_thread(search.result)
 
 
 @final
 class _Search:
-    def __init__(self, reader: Reader) -> None:
-        self._reader = reader
+    def __init__(self, reader: Reader, trace_id: bytes) -> None:
+        self._reader, self._trace_id = reader, trace_id
         self._graph = MessageGraph()
-        self._found: list[SpanKey] = []
+        self._causes: list[Message] = []
+        self._found: list[Message] = []
         self._searched: set[bytes] = set()
-        self._linking_traces: defaultdict[SpanKey, list[bytes]] = defaultdict(list)
-        self._requested: set[bytes] = set()
+        self._linking_traces: defaultdict[int, list[bytes]] = defaultdict(list)
+        self._requested = {trace_id}
         self._span_budget = MAX_READ_SPANS
         self._is_truncated = False
 
     async def run(self, trace: Trace) -> None:
-        graph = self._graph
-        self._requested.add(trace.trace_id)
-        await asyncio.to_thread(graph.add, trace)
-        # The trace's own messages and their causes come first, so that limits spare them.
-        keys = [*graph.consumers, *graph.sends]
-        while sends := await self._admit(keys):
-            keys = [source for send in sends for source in graph.sends[send].sources]
-        sends = list(self._found)
-        while sends:
-            await self._load_consumers(sends)
-            sends = await self._admit(k for s in sends for k in graph.next_sends(s))
+        traces = [trace]
+        while traces:
+            await asyncio.to_thread(self._add, traces)
+            # The trace's own messages and their causes come first, so that limits spare them.
+            traces = await self._load(self._sending_traces())
+            traces = traces or await self._load(await self._consuming_traces())
         self._is_truncated |= has_omission("links")
 
-    async def _admit(self, keys: Iterable[SpanKey]) -> list[SpanKey]:
-        """Add those of `keys` that are new producer spans, and return them."""
-        new = [key for key in dict.fromkeys(keys) if key not in self._found]
-        new = self._limited(new, MAX_MESSAGES - len(self._found))
-        await self._load(trace_id for trace_id, _ in new)
-        sends = [key for key in new if key in self._graph.sends]
-        self._found += sends
-        return sends
+    def _add(self, traces: list[Trace]) -> None:
+        self._graph.add([row for trace in traces for row in trace.spans])
+        own = [
+            message
+            for message in self._graph.messages
+            if any(
+                each.row.span.trace_id == self._trace_id
+                for each in (message.send, *message.resends, *message.deliveries)
+            )
+        ]
+        self._causes = _reachable(own, attrgetter("causes"))
+        self._found = _reachable(self._causes, attrgetter("effects"))
 
-    async def _load_consumers(self, sends: list[SpanKey]) -> None:
-        for trace_id in {trace_id for trace_id, _ in sends} - self._searched:
+    def _sending_traces(self) -> list[bytes]:
+        rows = [e for e in self._graph.receivers if e.span.trace_id == self._trace_id]
+        rows += [each.source for each in self._causes[:MAX_MESSAGES] if each.source]
+        trace_ids = (link.trace_id for row in rows for link in row.span.links)
+        return self._limited(list(dict.fromkeys(trace_ids)), MAX_MESSAGES)
+
+    async def _consuming_traces(self) -> list[bytes]:
+        found = self._found[:MAX_MESSAGES]
+        sends = [send for each in found for send in (each.send, *each.resends)]
+        for trace_id in {each.row.span.trace_id for each in sends} - self._searched:
             self._searched.add(trace_id)
-            for link in await self._reader.links(trace_id):
-                if link.direction == "in":
-                    linked = trace_id, link.own_span_id
-                    self._linking_traces[linked].append(link.trace_id)
-        await self._load(key for send in sends for key in self._linking_traces[send])
+            links = await self._reader.links(trace_id)
+            incoming = [link for link in links if link.direction == "in"]
+            keys = keys_of([(trace_id, link.own_span_id) for link in incoming])
+            for key, link in zip(keys.tolist(), incoming, strict=True):
+                self._linking_traces[key].append(link.trace_id)
+        keys_sent = (key for send in sends for key in (send.key, send.other))
+        return [each for key in keys_sent for each in self._linking_traces[key]]
 
-    async def _load(self, trace_ids: Iterable[bytes]) -> None:
+    async def _load(self, trace_ids: Iterable[bytes]) -> list[Trace]:
+        """Return those of some traces that are new, as far as the limits allow."""
         new = [key for key in dict.fromkeys(trace_ids) if key not in self._requested]
         new = self._limited(new, MAX_TRACES + 1 - len(self._requested))
         if not new:
-            return
+            return []
         self._requested.update(new)
         sizes = await self._reader.analysis.sizes(new)
         chosen = within_budget(new, sizes, self._span_budget)
         self._span_budget -= sum(size.span_count for size in chosen.values())
         traces = await fitting_traces(self._reader.analysis, list(chosen))
         self._is_truncated |= len(traces) < len(sizes)
-        await asyncio.to_thread(lambda: list(map(self._graph.add, traces.values())))
+        return list(traces.values())
 
     def _limited(self, items: list[_Item], limit: int) -> list[_Item]:
         self._is_truncated |= len(items) > limit
         return items[:limit]
 
     def result(self) -> TracedMessages:
-        sends = self._graph.messages(self._found)
-        messages = list(map(self._message, sends))
+        found = set(self._limited(self._found, MAX_MESSAGES))
+        messages = [each for each in self._graph.messages if each in found]
         return {
-            "messages": messages,
-            "endToEndNs": self._end_to_end_ns(sends),
+            "messages": list(map(self._message, messages)),
+            "endToEndNs": _end_to_end_ns(messages),
             "truncated": self._is_truncated,
         }
 
-    def _end_to_end_ns(self, sends: list[QueueSpan]) -> int | None:
-        end_ns = self._graph.last_end_ns([send.key for send in sends])
-        return None if end_ns is None else max(0, end_ns - sends[0].start_ns)
-
-    def _message(self, send: QueueSpan) -> TracedMessage:
-        consumers = self._graph.deliveries(send)
+    def _message(self, message: Message) -> TracedMessage:
+        send, deliveries = message.send.row, message.deliveries
         groups: dict[tuple[str, str, DeliveryOutcome, str], list[DeliveryAttempt]] = {}
-        for consumer in self._limited(consumers, MAX_ATTEMPTS):
-            service, facts = consumer.row.origin.service_name, consumer.facts
-            label = service, facts.name, consumer.outcome, error_text(facts)
-            groups.setdefault(label, []).append(_attempt(send, consumer))
+        for delivery in self._limited(deliveries, MAX_ATTEMPTS):
+            groups.setdefault(_label(delivery), []).append(_attempt(send, delivery.row))
+        facts = standard_form(facts_of(send))
         return {
-            "traceId": send.row.span.trace_id.hex(),
-            "spanId": send.row.span.span_id.hex(),
-            "service": send.row.origin.service_name,
-            "name": send.facts.name,
-            "topic": queue_of(send.facts.attributes),
-            "sentTimeUnixNano": str(send.start_ns),
-            "waitNs": _wait_ns(send, consumers[0]) if consumers else None,
-            "endToEndNs": self._end_to_end_ns([send]),
+            "traceId": send.span.trace_id.hex(),
+            "spanId": send.span.span_id.hex(),
+            "service": send.origin.service_name,
+            "name": facts.name,
+            "topic": queue_of(facts.attributes),
+            "sentTimeUnixNano": str(send.span.start_ns),
+            "waitNs": _wait_ns(message.send, deliveries[0]) if deliveries else None,
+            "endToEndNs": _end_to_end_ns([message]),
             "deliveries": [
                 DeliveryGroup(
                     service=service,
@@ -151,15 +162,53 @@ class _Search:
         }
 
 
-def _wait_ns(send: QueueSpan, first: QueueSpan) -> int:
+def _reachable(
+    messages: list[Message], neighbours: Callable[[Message], list[Message]]
+) -> list[Message]:
+    """Return some messages and all that `neighbours` leads to, nearest first."""
+    chain, seen = list(messages), set(messages)
+    # Breadth-first traversal: the list grows during iteration.
+    for message in chain:
+        unseen = [each for each in neighbours(message) if each not in seen]
+        chain += unseen
+        seen.update(unseen)
+    return chain
+
+
+def _end_ns(event: Event) -> int:
+    return event.row.span.start_ns + event.row.span.duration_ns
+
+
+def _end_to_end_ns(messages: list[Message]) -> int | None:
+    """Return the time from the first send to the end of the last delivery that results from any."""
+    chain = _reachable(messages, attrgetter("effects"))
+    ends_ns = [_end_ns(each) for message in chain for each in message.deliveries]
+    if not ends_ns:
+        return None
+    return max(0, max(ends_ns) - messages[0].send.row.span.start_ns)
+
+
+def _wait_ns(send: Event, first: Event) -> int:
     """Return the time from when a message was due, or else sent. Clock skew cannot make it negative."""
-    return max(0, first.start_ns - (first.due_ns or send.due_ns or send.end_ns))
+    due_ns = first.due_ns or send.due_ns or _end_ns(send)
+    return max(0, first.row.span.start_ns - due_ns)
 
 
-def _attempt(send: QueueSpan, consumer: QueueSpan) -> DeliveryAttempt:
+def _label(delivery: Event) -> tuple[str, str, DeliveryOutcome, str]:
+    facts = standard_form(facts_of(delivery.row))
+    outcome: DeliveryOutcome = "failed" if delivery.has_failed else "completed"
+    if facts.attributes.get(STATE_ATTRIBUTE) in (
+        SpanState.RUNNING,
+        SpanState.ABANDONED,
+    ):
+        outcome = "unfinished"
+    return delivery.row.origin.service_name, facts.name, outcome, error_text(facts)
+
+
+def _attempt(send: StoredSpan, delivery: StoredSpan) -> DeliveryAttempt:
     return {
-        "traceId": consumer.row.span.trace_id.hex(),
-        "spanId": consumer.row.span.span_id.hex(),
-        "afterNs": max(0, consumer.start_ns - send.start_ns),
-        "durationNs": consumer.row.span.duration_ns,
+        "traceId": delivery.span.trace_id.hex(),
+        "spanId": delivery.span.span_id.hex(),
+        "afterNs": max(0, delivery.span.start_ns - send.span.start_ns),
+        "durationNs": delivery.span.duration_ns,
     }
