@@ -359,7 +359,7 @@ def test_messages_are_followed_across_links_in_both_directions(query_backend):
 
     found = query_backend([batch(*chain(1))], follow)
 
-    assert [message["topic"] for message in found["messages"]] == ["orders", "emails"]
+    assert [message["queue"] for message in found["messages"]] == ["orders", "emails"]
     assert (found["endToEndNs"], found["truncated"]) == (5_500_000_000, False)
 
 

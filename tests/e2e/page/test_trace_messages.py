@@ -33,7 +33,7 @@ def test_message_leads_from_the_sender_to_the_last_consumer(page: Page, ui: str)
     messages = page.get_by_test_id("messages")
     expect(messages).to_contain_text("2 messages: 5.5 s from the first send")
     order = page.get_by_test_id("sent-message").first
-    expect(order).to_contain_text("topic orders")
+    expect(order).to_contain_text("destination orders")
     expect(order).to_contain_text("waited 2 s, end to end 5.5 s")
     expect(page.get_by_test_id("linked-trace")).to_have_count(0)
     accessible(page)
@@ -87,8 +87,8 @@ def test_topic_and_service_with_one_name_are_told_apart(page: Page, ui: str):
 
     page.locator('.map-node.topic[data-name="orders"]').click()
 
-    expect(page.locator(".map-focus strong")).to_have_text("topic orders")
+    expect(page.locator(".map-focus strong")).to_have_text("destination orders")
     consumed = page.get_by_role("row").filter(has_text="consume")
-    expect(consumed.get_by_role("rowheader")).to_have_text("topic orders")
+    expect(consumed.get_by_role("rowheader")).to_have_text("destination orders")
     consumed.get_by_role("link", name="orders", exact=True).click()
     page.wait_for_url("**/service?name=orders*")

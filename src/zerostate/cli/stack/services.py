@@ -366,11 +366,11 @@ def service_graph_table(
     for edge in edges:
         client = display_name(edge.client, _MAX_NAME_COLUMNS)
         server = display_name(edge.server, _MAX_NAME_COLUMNS)
-        # A topic often has the name of the service that consumes it.
+        # A queue or topic often has the name of the service that consumes it.
         if edge.connection == "consume" and not for_scripts:
-            client = f"topic {client}"
+            client = f"destination {client}"
         elif edge.connection == "publish" and not for_scripts:
-            server = f"topic {server}"
+            server = f"destination {server}"
         rows.append(
             (
                 client,

@@ -56,7 +56,7 @@ def message_lines(response: TracedMessages | None) -> Iterator[tuple[str, bool]]
 
 def _send_text(message: TracedMessage, bound: str) -> str:
     sent = datetime.fromtimestamp(int(message["sentTimeUnixNano"]) / NS_PER_S, UTC)
-    subject = f"topic {message['topic']}" if message["topic"] else message["name"]
+    subject = f"destination {message['queue']}" if message["queue"] else message["name"]
     wait_ns, total_ns = message["waitNs"], message["endToEndNs"]
     times = "no delivery found"
     if wait_ns is not None and total_ns is not None:

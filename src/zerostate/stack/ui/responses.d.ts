@@ -1882,7 +1882,7 @@ export interface TracedMessage {
   spanId: string;
   service: string;
   name: string;
-  topic: string;
+  queue: string;
   sentTimeUnixNano: string;
   /** from the end of the send, or the due time, to the first delivery */
   waitNs: number | null;

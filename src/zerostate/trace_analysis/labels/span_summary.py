@@ -33,7 +33,7 @@ def summary_of(name: str, attributes: Mapping[str, object]) -> str:
     name = readable_name(name)
     statement = readable_name(first_text(attributes, *keys.STATEMENT))
     text = statement or _model(name, attributes)
-    text = text or _request(name, attributes) or _topic(name, attributes)
+    text = text or _request(name, attributes) or _destination(name, attributes)
     text = text or first_text(attributes, *keys.LOG_MESSAGE)
     text = " ".join(text[: 20 * MAX_SUMMARY_CHARS].split())
     text = "" if text == name else text.removeprefix(f"{name} ")
@@ -123,10 +123,10 @@ def _request(name: str, attributes: Mapping[str, object]) -> str:
     return target if method in name.split() else f"{method} {target}"
 
 
-def _topic(name: str, attributes: Mapping[str, object]) -> str:
-    # A bare name could be taken for the service that consumes the topic.
-    topic = queue_of(attributes)
-    return f"topic {topic}" if topic and topic not in name.split() else ""
+def _destination(name: str, attributes: Mapping[str, object]) -> str:
+    # A bare name could be taken for the service that consumes it.
+    queue = queue_of(attributes)
+    return f"destination {queue}" if queue and queue not in name.split() else ""
 
 
 def _count(attributes: Mapping[str, object], names: Iterable[str]) -> int | None:

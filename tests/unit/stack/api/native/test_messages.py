@@ -23,7 +23,7 @@ def get(trace, *groups, path="messages"):
 
 def times_ms(body):
     return [
-        (each["topic"], each["waitNs"] // MS_NS, each["endToEndNs"] // MS_NS)
+        (each["queue"], each["waitNs"] // MS_NS, each["endToEndNs"] // MS_NS)
         for each in body["messages"]
     ]
 
@@ -113,7 +113,7 @@ def test_recorded_email_that_is_given_up_is_one_message_with_three_failures(syst
 
     body = get(int.from_bytes(retried), *groups)
 
-    [email] = [each for each in body["messages"] if each["topic"] != "emails-dlt"]
+    [email] = [each for each in body["messages"] if each["queue"] != "emails-dlt"]
     outcomes = [e["outcome"] for e in email["deliveries"] for _ in e["attempts"]]
     assert outcomes == ["failed"] * 3
 
@@ -233,7 +233,9 @@ def test_text_has_a_line_for_each_message_and_group_of_deliveries():
     _, title, message, retries = message_lines(get(1, *poison(1)))
 
     assert title[0].startswith("Messages: 1 min 15 s from the first send")
-    assert message[0].startswith("  topic orders: sent by checkout at 2027-01-15T08:00")
+    assert message[0].startswith(
+        "  destination orders: sent by checkout at 2027-01-15T08:00"
+    )
     assert "waited 999 ms, end to end 1 min 15 s" in message[0]
     assert retries == (
         (

@@ -15,7 +15,7 @@ from zerostate.trace_analysis.labels.span_summary import summary_of, token_usage
             {"http.request.method": "PUT", "url.path": "/a", "url.query": "b=1"},
             "PUT /a?b=1",
         ),
-        ("send", {"messaging.destination.name": "orders"}, "topic orders"),
+        ("send", {"messaging.destination.name": "orders"}, "destination orders"),
         ("send orders", {"messaging.destination.name": "orders"}, ""),
         (
             "chat",

@@ -145,7 +145,7 @@ class _Search:
             "spanId": send.span.span_id.hex(),
             "service": send.origin.service_name,
             "name": facts.name,
-            "topic": queue_of(facts.attributes),
+            "queue": queue_of(facts.attributes),
             "sentTimeUnixNano": str(send.span.start_ns),
             "waitNs": _wait_ns(message.send, deliveries[0]) if deliveries else None,
             "endToEndNs": _end_to_end_ns([message]),

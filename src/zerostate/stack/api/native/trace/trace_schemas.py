@@ -122,7 +122,7 @@ class TracedMessage(TypedDict):
     spanId: str
     service: str
     name: str
-    topic: str
+    queue: str
     sentTimeUnixNano: str
     waitNs: int | None
     endToEndNs: int | None

@@ -31,13 +31,13 @@ export function nodeId(type, name) {
 }
 
 /**
- * Return a node's name for use in text. A topic often has the name of the service that consumes it.
+ * Return a node's name for use in text. A queue or topic often has the name of its consumer.
  *
  * @param {NodeType} type
  * @param {string} name
  */
 export function nodeLabel(type, name) {
-  return type === "topic" ? `topic ${name}` : name;
+  return type === "topic" ? `destination ${name}` : name;
 }
 
 /**

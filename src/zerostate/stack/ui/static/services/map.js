@@ -22,7 +22,12 @@ const PREFERRED_HEIGHT_PX = 620;
 const MAX_HEIGHT_PX = 1100;
 
 /** Captions for nodes without metrics. */
-const TYPES = { service: "service", database: "database", external: "external", topic: "topic" };
+const TYPES = {
+  service: "service",
+  database: "database",
+  external: "external",
+  topic: "destination",
+};
 
 /**
  * @typedef {object} ServiceMap

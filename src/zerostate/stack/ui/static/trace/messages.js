@@ -63,7 +63,7 @@ export function messageList(response, traceId) {
  * @param {string} traceId
  */
 function sendItem(message, bound, traceId) {
-  const { topic, name, service, sentTimeUnixNano, waitNs, endToEndNs } = message;
+  const { queue, name, service, sentTimeUnixNano, waitNs, endToEndNs } = message;
   const times =
     waitNs === null || endToEndNs === null
       ? "no delivery found"
@@ -71,7 +71,7 @@ function sendItem(message, bound, traceId) {
   return h(
     "li",
     { "data-testid": "sent-message" },
-    spanLink(message, topic ? untrustedText(`topic ${topic}`) : untrustedName(name)),
+    spanLink(message, queue ? untrustedText(`destination ${queue}`) : untrustedName(name)),
     h("span", {}, "sent by ", untrustedText(service)),
     h("span", { class: "aside" }, dateTime(BigInt(sentTimeUnixNano))),
     h("span", {}, times),
