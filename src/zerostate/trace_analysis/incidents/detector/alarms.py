@@ -214,17 +214,15 @@ class _Histograms:
 
         High values that come in bursts, as with garbage collections, are fewer independent events
         than they seem. The baseline is divided into parts as long as the window. One or two
-        extreme parts are no habit, and may be faults themselves.
+        extreme parts are no habit, and may be faults themselves, so they count like the third.
         """
         bounds = np.arange(first, self.baselines[first] - 1, first - end)[::-1]
         counts = np.diff(self._counts[bounds], axis=0)
         hits, sizes = counts[:, column], counts[:, 0]
         if len(hits) < MIN_AFFECTED or not 0 < hits.sum() < sizes.sum():
             return 1
-        extreme = np.argsort(hits - sizes * hits.sum() / sizes.sum())[
-            1 - MIN_AFFECTED :
-        ]
-        hits, sizes = np.delete(hits, extreme), np.delete(sizes, extreme)
+        shares = hits / sizes
+        hits = sizes * np.minimum(shares, np.sort(shares)[-MIN_AFFECTED])
         share = (hits.sum() + 0.5) / (sizes.sum() + 1)
         squares = ((hits - share * sizes) ** 2).sum()
         return max(1, float(squares / (sizes.sum() * share * (1 - share))))

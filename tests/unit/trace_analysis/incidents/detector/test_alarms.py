@@ -150,7 +150,7 @@ def test_recurring_bursts_delay_an_outage_but_do_not_hide_it():
 
     found = _alarm_steps(cycle * 4 + [(20, 20)] * 12)
 
-    assert [each for each in found if each >= 80] == list(range(86, 92))
+    assert [each for each in found if each >= 80] == list(range(85, 92))
 
 
 @pytest.mark.parametrize(("usual", "is_alarm"), [(0, True), (400, False)])
