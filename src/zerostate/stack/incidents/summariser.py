@@ -35,7 +35,7 @@ from zerostate.trace_analysis.reading.columns.spans import (
 
 _STALE: Final = -1
 
-_REVISION: Final = 6
+_REVISION: Final = 7
 """Raise it if the operations or outcomes of the same requests change."""
 
 _REACH_MINUTES: Final = 2 + MAX_REQUEST_S // 60

@@ -25,7 +25,7 @@ from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.partial_minutes import cut_query
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, OperationMetrics
 
-_REVISION: Final = 8
+_REVISION: Final = 9
 """Raise it if the model of a request or the fields of a key change."""
 
 _LENGTHS: Final = (144, 6, 1)

@@ -348,9 +348,10 @@ def _lacks_response(span: SpanFacts) -> bool:
     """Return whether a span has no status code because no response was sent."""
     attributes = span.attributes
     if span.kind == Kind.SERVER:
-        if first_text(attributes, *keys.RPC_SYSTEM) in table.ERROR_CODE_SYSTEMS:
+        system = first_text(attributes, *keys.RPC_SYSTEM)
+        if system and system not in table.SUCCESS_CODE_SYSTEMS:
             return bool(first_text(attributes, keys.ERROR_TYPE))
-        has_codes = first_text(attributes, *keys.HTTP_METHOD, *keys.RPC_SYSTEM)
+        has_codes = system or first_text(attributes, *keys.HTTP_METHOD)
         return bool(
             has_codes and first_text(attributes, keys.ERROR_TYPE, *table.THROWN)
         )

@@ -175,6 +175,9 @@ def test_generic_server_name_is_replaced(name, attributes, expected):
         ({"rpc.system": "jsonrpc", THROWN: "Handled"}, None),
         ({"rpc.system": "connect_rpc", THROWN: "Handled"}, None),
         ({"rpc.system.name": "connectrpc", THROWN: "Handled"}, None),
+        ({"rpc.system": "apache_dubbo", THROWN: "Handled"}, None),
+        ({"rpc.system": "home_made", THROWN: "Handled"}, None),
+        ({"rpc.system": "apache_dubbo", "error.type": "Boom"}, ""),
         ({"rpc.system": "jsonrpc", "error.type": "Boom"}, ""),
     ],
 )

@@ -98,8 +98,8 @@ RETRY_MARKS: Final = dict([("celery.state", "RETRY"), REPEATED])
 ALWAYS_OK_SCOPES: Final = r"(?:org\.springframework|io\.micrometer).*"
 """Some versions of Micrometer Tracing give the status Ok to every span without an error."""
 
-ERROR_CODE_SYSTEMS: Final = ("connect_rpc", "connectrpc", "jsonrpc")
-"""The RPC systems whose spans have a code only after an error."""
+SUCCESS_CODE_SYSTEMS: Final = ("grpc",)
+"""The RPC systems whose spans have a code after a success too, so that its absence is evidence."""
 
 DIALECT_KEYS: Final = tuple(
     dict.fromkeys(
