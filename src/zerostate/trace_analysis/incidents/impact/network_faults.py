@@ -293,7 +293,7 @@ def responsible(timeline: Timeline, symptom: Symptom) -> str:
         is_of_route = failure.code in _LINK_ERRORS
     if not is_of_route or _is_chain(timeline, series.server):
         return series.server
-    for hop in _hops(timeline, series.server):
+    for hop in _hops(timeline, series):
         is_shared_delay = (
             symptom.effect is Effect.SLOW
             and hop in (series.service, series.relay)
@@ -304,9 +304,21 @@ def responsible(timeline: Timeline, symptom: Symptom) -> str:
     return series.server
 
 
-def _hops(timeline: Timeline, peer: str) -> list[str]:
-    """Return the requesters that call a peer, and then the relays in between."""
-    calls = [e for e in timeline.series if e.server == peer and e.signal is Signal.CALL]
+def _hops(timeline: Timeline, series: Series) -> list[str]:
+    """Return the requester of some calls, or those of an executor's tasks, and then their relays.
+
+    Other peers that call the same one are not on the route.
+    """
+    calls = [
+        each
+        for each in timeline.series
+        if (each.signal, each.server) == (Signal.CALL, series.server)
+        and (
+            each.service == series.service
+            if series.signal is Signal.CALL
+            else each.operation == network_tasks.TASK
+        )
+    ]
     return sorted({e.service for e in calls}) + sorted({e.relay for e in calls} - {""})
 
 
@@ -316,9 +328,14 @@ def _has_failed(timeline: Timeline, hop: str, symptom: Symptom) -> bool:
     range_s = symptom.start_s - ONSET_S, symptom.end_s + ONSET_S
     rows = _calls(timeline, range_s, server=hop)
     is_of_link = np.array([e.error.startswith(_LINK_ERRORS) for e in timeline.labels])
-    times_s = rows["start_s"][is_of_link[rows["label"]]]
-    return len(times_s) >= MIN_AFFECTED and bool(
-        times_s.min() <= symptom.start_s + ONSET_S
+    is_lost = is_of_link[rows["label"]]
+    if len(times_s := rows["start_s"][is_lost]) < MIN_AFFECTED:
+        return False
+    # A busy peer misses some calls too, but responds to most of those in between.
+    is_between = (rows["start_s"] >= times_s.min()) & (rows["start_s"] <= times_s.max())
+    return bool(
+        is_lost[is_between].mean() > CERTAIN_SHARE
+        and times_s.min() <= symptom.start_s + ONSET_S
         and times_s.max() >= symptom.end_s - AFTERMATH_S
     )
 

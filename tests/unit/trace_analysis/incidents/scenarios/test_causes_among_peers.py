@@ -58,3 +58,29 @@ def test_failure_that_successful_tasks_follow_does_not_explain_a_jobs_end(is_dia
         network.span("p2p.connection.establish", 390, 0.1, to="bob", failure=failure)
 
     assert network.incidents(600) == []
+
+
+def _crash_of_bob(**route):
+    network = Network()
+    for at in range(0, 200, 2):
+        network.task("bob", at, **route)
+    network.check("bob", range(200, 280, 2), _CRASH)
+    network.check("bob", range(280, _END_S, 2))
+    return network
+
+
+def test_peer_that_only_called_a_crashed_one_is_not_on_the_route_to_it():
+    network = _crash_of_bob()
+    network.span("p2p.health_check", 150, 0.1, by="carol", to="bob", is_returned=False)
+    network.check("carol", range(202, 280, 2), _CRASH)
+
+    assert _blamed(network) == [["bob"], ["carol"]]
+
+
+def test_busy_relay_is_not_blamed_for_a_crash_behind_it():
+    network = _crash_of_bob(relay="hub")
+    for at in range(0, _END_S, 10):
+        is_missed = at in (190, 200, 250, 270)
+        network.check("hub", [at], ("request_timeout", "silent") if is_missed else None)
+
+    assert _blamed(network) == [["bob"]]
