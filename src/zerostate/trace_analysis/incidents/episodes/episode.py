@@ -44,6 +44,7 @@ from zerostate.trace_analysis.incidents.impact.symptoms import (
     Symptom,
     consumers,
     label_of,
+    lacks_callee,
 )
 from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
@@ -472,7 +473,8 @@ def _causes(
     for member in group.with_explained():
         main = member.main.symptom
         series, names = main.series, [member.name]
-        names += [] if member.server == series.server else [series.subsystem]
+        if member.server != series.server and not lacks_callee(timeline, main):
+            names.append(series.subsystem)
         if series.signal is Signal.QUEUE:
             is_stopped = member is group and explanation.mechanism is Mechanism.STOPPED
             at = 0 if is_stopped else 1

@@ -8,7 +8,7 @@ The blame depends on what the workers did:
 - If they newly spent most of their time on one operation, the service is blamed, with
   the reason `job`.
 - If they fell behind in several queues, the service is blamed, and if in one, the
-  queue.
+  queue, provided that it has a name.
 """
 
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ import numpy as np
 from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact.losses import Loss
-from zerostate.trace_analysis.incidents.impact.symptoms import consumers
+from zerostate.trace_analysis.incidents.impact.symptoms import consumers, lacks_callee
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import MAX_VALUES, Confinement
 from zerostate.trace_analysis.incidents.measure.scales import WAIT
@@ -127,8 +127,11 @@ def with_blamed_workers(timeline: Timeline, group: FaultGroup) -> FaultGroup:
     elif proof := _stuck_instances(timeline, backlog):
         mechanism = Mechanism.INSTANCE
     workers, server = workers_of(timeline, backlog), backlog.series.server
+    is_one_queue = len(queues_of(backlog)) == 1 and not lacks_callee(
+        timeline, backlog.main
+    )
     if len(workers) == 1 and (
-        mechanism or len(queues_of(backlog)) > 1 or occupation(timeline, backlog)
+        mechanism or not is_one_queue or occupation(timeline, backlog)
     ):
         [server] = workers
     values = proof.values if proof else ()

@@ -142,6 +142,16 @@ class Symptom:
         return float((costs * self.rows["weight"]).sum())
 
 
+def lacks_callee(timeline: Timeline, symptom: Symptom) -> bool:
+    """Return whether the subsystem of some calls or messages is only the name of their spans."""
+    series = symptom.series
+    return (
+        series.signal in (Signal.CALL, Signal.CONNECTION, Signal.QUEUE)
+        and series.server not in timeline.services
+        and not timeline.labels[symptom.rows["label"][0]].has_callee
+    )
+
+
 def failure_costs_s(rows: Array) -> Array:
     """Return the cost of each failure in seconds, so that failures and delays can be ranked together.
 

@@ -53,6 +53,8 @@ class Label(NamedTuple):
     tables: tuple[str, ...] = ()
     peer: tuple[str, ...] = ()
     """The id and the name of the peer that was called, if its caller recorded both."""
+    has_callee: bool = True
+    """Whether the span names what it calls. If not, its own name stands in as the subsystem."""
 
 
 CHARGE: Final = np.dtype(

@@ -424,7 +424,8 @@ def _is_own_exception(error: str, call_error: str) -> bool:
 def _label(text: str, step: Shape) -> Label:
     facts = step.network
     peer = (facts.peer, facts.peer_name) if facts and facts.peer_name else ()
-    return Label(text, step.error or step.rejection, step.tables, peer)
+    has_callee = bool(step.peer or step.queue)
+    return Label(text, step.error or step.rejection, step.tables, peer, has_callee)
 
 
 def _series(

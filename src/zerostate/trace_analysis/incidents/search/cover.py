@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from zerostate.trace_analysis.incidents.impact import network_faults
 from zerostate.trace_analysis.incidents.impact.losses import Loss
+from zerostate.trace_analysis.incidents.impact.symptoms import lacks_callee
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.saturation import Meters
 from zerostate.trace_analysis.incidents.measure.statistics import median
@@ -70,11 +71,15 @@ def _peers(context: SearchContext) -> Iterator[tuple[Loss, SuspectedCause]]:
 
 
 def _charged(context: SearchContext) -> Iterator[tuple[Loss, SuspectedCause]]:
-    """Blame the service or dependency at which the time was spent or the failure occurred."""
-    return (
-        (each, SuspectedCause(each.core.main, each.series.server))
-        for each in context.losses
-    )
+    """Blame the service or dependency at which the time was spent or the failure occurred.
+
+    If calls do not say where they went, their service is the last known place.
+    """
+    for loss in context.losses:
+        main, server = loss.core.main, loss.series.server
+        if not _has_no_calls(loss) and lacks_callee(context.timeline, main):
+            server = loss.series.service
+        yield loss, SuspectedCause(main, server)
 
 
 _SOURCES: Final = (
