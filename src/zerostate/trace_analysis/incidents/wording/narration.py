@@ -39,7 +39,11 @@ def narrate(incident: Incident, status: Status) -> str:
     main = incident.main
     stated = [each for each in main.reasons if each.is_stated]
     circumstance = _with_exception(main.circumstance, stated)
-    observation = f"{lead_of(incident, status)}{circumstance}{lately_of(incident)}"
+    lead, then = lead_of(incident, status), None
+    if incident.resumed_s:
+        # The circumstance describes the stop, and is untrue of the time after it.
+        lead, then = lead.revised("lead", then=None), lead.values.get("then")
+    observation = f"{lead}{circumstance}{lately_of(incident)}{then or ''}"
     has_error = bool(message_key(main.error))
     if not main.is_period:
         ending = f"{_consequence(incident)}{sequel_of(incident)}"

@@ -250,7 +250,8 @@ def test_short_stop_of_a_consumer_is_not_as_long_as_its_backlog():
 
     [incident] = _incidents(stop, length_s=260)
 
-    assert "worker was stopped for 25 s, and then worked off" in incident["summary"]
+    assert "worker was stopped for 25 s: it consumed nothing" in incident["summary"]
+    assert "from the queue mail, and then worked off" in incident["summary"]
     assert (causes(incident)[0], mechanism(incident)) == ("worker", "stopped")
 
 

@@ -165,7 +165,17 @@ def test_stopped_workers_are_one_incident_for_all_their_queues(options):
 def test_stop_ends_when_the_workers_resume_however_long_they_catch_up():
     summary = _only(_stop(drain_s=180))["summary"]
 
-    assert "was stopped for 2 min, and then worked off a backlog for 3 min" in summary
+    assert summary.endswith(
+        "was stopped for 2 min: it consumed nothing from the queues carts, exports and"
+        " mails, and then worked off a backlog for 3 min."
+    )
+
+
+def test_summary_of_resumed_workers_says_only_of_their_stop_that_they_were_idle():
+    summary = _only(_stop(drain_s=180), 480)["summary"]
+
+    assert "for 2 min: it consumed nothing" in summary
+    assert "mails, and has since been working off a backlog" in summary
 
 
 def test_title_follows_the_workers():
