@@ -1,5 +1,6 @@
 """Summaries of the log records of severity ERROR or higher, by service and template."""
 
+import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
@@ -14,8 +15,9 @@ from zerostate.stack.store import LogQuery, LogReader
 from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.logs import StoredLog
 from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
-from zerostate.trace_analysis.incidents.detector.records import Change
+from zerostate.trace_analysis.incidents.detector.records import Change, History
 from zerostate.trace_analysis.incidents.episodes.episode import Episode, Example
+from zerostate.trace_analysis.incidents.episodes.named_callees import with_named_callees
 from zerostate.trace_analysis.incidents.episodes.without_spans import (
     episode_without_spans,
 )
@@ -100,8 +102,10 @@ async def _summarise(logs: LogReader, query: LogQuery) -> Summary:
     return Summary(list(series), merge_cells(cells, STEP_S))
 
 
-async def log_episode(logs: LogReader | None, change: Change) -> Episode:
-    """Describe a change of `Signal.LOG`, with the span and the exception of its first records."""
+async def log_episode(
+    logs: LogReader | None, change: Change, history: History
+) -> Episode:
+    """Describe a change of `Signal.LOG`, with the span, exception and callees of its first records."""
     minute, series = int(change.start_s // 60), change.track.series
     query = replace(_query(minute, minute + 1), oldest_first=True)
     own: list[StoredLog] = []
@@ -116,10 +120,11 @@ async def log_episode(logs: LogReader | None, change: Change) -> Episode:
     ]
     name = own[0].origin.service_name if own else ""
     reasons = logged_exception(change, list(map(exception_of, own)), name)
-    return replace(
-        episode_without_spans(change, next(iter(examples), None)),
-        reasons=tuple(reasons),
-    )
+    episode = episode_without_spans(change, next(iter(examples), None))
+    # Frameworks log a fixed message, and leave the address to the exception.
+    texts = [" ".join((message_in(e).text, *exception_of(e)[:2])) for e in own]
+    episode = await asyncio.to_thread(with_named_callees, episode, texts, history)
+    return replace(episode, reasons=tuple(reasons))
 
 
 def _series(log: StoredLog) -> Series:

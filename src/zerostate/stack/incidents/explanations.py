@@ -24,6 +24,7 @@ from zerostate.stack.store.context.cancellation import SLOW_READ_ERRORS
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold
 from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
+from zerostate.trace_analysis.incidents.episodes.named_callees import named_callees
 from zerostate.trace_analysis.incidents.episodes.without_spans import (
     chart_of,
     chart_step_s,
@@ -41,6 +42,7 @@ from zerostate.trace_analysis.incidents.lifecycle.recurrence import assemble
 from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord
 from zerostate.trace_analysis.incidents.lifecycle.unexplained import (
     harmless_incidents,
+    is_explained_by_callees,
     unexplained,
     with_bypass,
 )
@@ -212,6 +214,9 @@ class StoredExplanations:
             groups = clusters(parts) if stage <= 1 else ([each] for each in parts)
             for cluster in sorted(groups, key=lambda each: -each[0].start_s):
                 first, last = await self._explain_cluster(cluster, explained, now_s)
+                if await self._logs_an_incident(cluster[0], first, incidents):
+                    del found[cluster[0].key]
+                    continue
                 last = without_later_faults(last, cluster, episodes)
                 episodes += up_to_date(first, last, found, other_telemetry_s)
                 latest += last
@@ -236,6 +241,16 @@ class StoredExplanations:
         accounted.update(key for each in incidents for key in each.reported_changes)
         accounted.update(each.key for each, _ in holds)
         return Outcome(list(zip(incidents, charts, strict=True)), holds, accounted)
+
+    async def _logs_an_incident(
+        self, change: Change, episodes: Sequence[Episode], incidents: Sequence[Incident]
+    ) -> bool:
+        """Return whether a change consists of error logs about the cause of one of `incidents`."""
+        if not (episodes and named_callees(episodes[0])):
+            return False
+        return await asyncio.to_thread(
+            is_explained_by_callees, change, episodes[0], incidents, self._archive
+        )
 
     def episodes(self) -> list[Episode]:
         """Return all stored episodes, including those that are no incident."""
@@ -430,7 +445,7 @@ class StoredExplanations:
         """Return the episodes of a query, and whether all their evidence could be read."""
         first, counts = query.changes[0], self._summariser.counts
         if first.track.effect is Effect.LOGGING:
-            return [await log_episode(self._sources.logs, first)], True
+            return [await log_episode(self._sources.logs, first, self._archive)], True
         minute, hanging = int(first.start_s // 60), self._summariser.hanging
         if first.description or (
             minute not in counts and minute not in hanging.summaries

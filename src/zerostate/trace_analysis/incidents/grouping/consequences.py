@@ -13,12 +13,13 @@ from zerostate.trace_analysis.incidents.impact.network_faults import (
     is_stall,
 )
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
+    BASELINE_S,
     CERTAIN_SHARE,
     IMMEDIATE_S,
     LONG_WAIT_S,
@@ -352,7 +353,33 @@ def _explains_backlog(
     ends += [first.series.service] if is_released else []
     # A consumer that does not resume after the cause has ended is another incident.
     resumed_s = (first.rows["start_s"] + first.rows["time_s"]).min()
-    return bool(resumed_s <= cause.end_s + QUIET_S) and not waiting.isdisjoint(ends)
+    return bool(resumed_s <= cause.end_s + QUIET_S) and (
+        not waiting.isdisjoint(ends) or _workers_wait_for(timeline, cause, group)
+    )
+
+
+def _workers_wait_for(
+    timeline: Timeline, outage: FaultGroup, backlog: FaultGroup
+) -> bool:
+    """Return whether workers use a server, and have completed no call to it since its outage began.
+
+    A call is recorded only when it ends, so workers that hang in one have no symptom of their own.
+    """
+    loss, start_s = outage.loss, outage.start_s
+    if backlog.start_s > start_s + ONSET_S or (
+        loss.is_delay and loss.delay_s < STALL_S
+    ):
+        return False
+    last_s = float(loss.rows["start_s"].max())
+    calls = timeline.calls_to(outage.server, start_s - BASELINE_S, last_s)
+    services = field_of(timeline, "service", calls["origin"])
+    is_own = np.isin(services, workers_of(timeline, backlog.loss))
+    is_during = calls["start_s"] >= start_s
+    ends_s = calls["request_start_s"] + calls["request_time_s"]
+    is_completed = is_during & ~calls["has_error"] & (ends_s < last_s)
+    # A fault of a few statements or routes is no outage.
+    is_general = len(loss.rows) >= CERTAIN_SHARE * np.count_nonzero(is_during)
+    return bool(is_general and is_own.any() and not (is_own & is_completed).any())
 
 
 @rule

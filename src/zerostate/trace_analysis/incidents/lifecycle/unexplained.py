@@ -14,6 +14,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import Change, History, Status
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
+from zerostate.trace_analysis.incidents.episodes.named_callees import named_callees
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
@@ -223,6 +224,23 @@ def _outages_of_callees(
             }
             if each.main.subsystem in callees:
                 yield each.start_s, each.end_s
+
+
+def is_explained_by_callees(
+    change: Change, episode: Episode, incidents: Iterable[Incident], history: History
+) -> bool:
+    """Return whether logged errors last only as long as the incidents of the callees that they name."""
+    names = named_callees(episode)
+    ranges_s = sorted(
+        (each.start_s, each.end_s)
+        for each in incidents
+        if each.main.environment == episode.environment
+        and not each.is_minor
+        and each.start_s <= change.progress.end_s + QUIET_S
+        and each.end_s >= change.start_s - QUIET_S
+        and any(denotes(each.main.subsystem, name) for name in names)
+    )
+    return not any(_uncovered_parts(change, ranges_s, history))
 
 
 @rule
