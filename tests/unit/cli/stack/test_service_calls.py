@@ -55,4 +55,4 @@ def test_table_tells_a_topic_from_the_service_with_its_name():
 
     _, row = service_graph_table(edges)
 
-    assert row.split()[:4] == ["topic", "orders", "orders", "consume"]
+    assert row.split()[:4] == ["destination", "orders", "orders", "consume"]
