@@ -197,10 +197,6 @@ EXAMPLES = {
          "server closed the connection"],
         ["connection pool"],
     ),
-    "DESCRIPTOR_ERRORS": (
-        ["[Errno 24]", "EMFILE", "socket: too many open files"],
-        ["FATAL: too many open files"],
-    ),
     "RESULTS": (["http.response.size", "exitCode", "cache.hit"], ["browse", "arrows"]),
     "IDENTIFIERS": (
         ["cart.id", "isbn", "postcode", "build", "shard2", "year", "customerid"],

@@ -11,7 +11,6 @@ from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import (
     Symptom,
     are_retries,
-    fails_with,
     makes_more_calls,
 )
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -42,7 +41,6 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     NEARLY_ALL_SHARE,
 )
 from zerostate.trace_analysis.reading.columns.spans import Array
-from zerostate.trace_analysis.reading.tables import conventions
 
 _MAX_DELAY_RATIO: Final = 3
 """A packet delay applies once to a response, but several times to a call with a handshake."""
@@ -60,19 +58,6 @@ def _caller(loss: Loss, mechanism: Mechanism | None) -> SuspectedCause:
 def _has_slow_calls(loss: Loss) -> bool:
     is_outgoing = loss.series.signal not in (Signal.OWN, Signal.REQUEST)
     return is_outgoing and loss.effect is Effect.SLOW
-
-
-@rule
-def lack_of_descriptors(context: SearchContext, loss: Loss) -> SuspectedCause | None:
-    """Blame the caller if its calls failed because it had run out of file descriptors."""
-    symptom = loss.core.main
-    # A callee that responded may have sent the text of its own error.
-    is_unanswered = (
-        symptom.series.signal in (Signal.CALL, Signal.CONNECTION)
-        or symptom.is_unanswered
-    )
-    has_error = fails_with(context.timeline, symptom, conventions.DESCRIPTOR_ERRORS)
-    return _caller(loss, None) if is_unanswered and has_error else None
 
 
 @rule

@@ -87,7 +87,6 @@ _SOURCES: Final = (
     _Source(_each(infrastructure.name_resolution), is_conclusive=True),
     _Source(_each(infrastructure.slow_relay), is_conclusive=True),
     _Source(_peers, is_conclusive=True),
-    _Source(_each(callers.lack_of_descriptors), is_conclusive=True),
     _Source(_each(releases.release)),
     _Source(_each(infrastructure.broker), is_conclusive=True),
     _Source(infrastructure.cache_misses, is_conclusive=True),

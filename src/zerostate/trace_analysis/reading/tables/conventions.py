@@ -435,10 +435,6 @@ CONNECTION_ERRORS: Final = (
 )
 """Like `DATABASE_STATE_ERRORS`, but these words do not reveal that a database is meant."""
 
-DESCRIPTOR_ERRORS: Final = (
-    r"\[Errno 24\]|\bEMFILE\b|(?:socket|SocketException): [Tt]oo many open files"
-)
-"""Matches a process's own lack of file descriptors, but not a server's message about its."""
 
 CALL_KEYS: Final = (
     *DB_SYSTEM,

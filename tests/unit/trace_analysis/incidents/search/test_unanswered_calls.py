@@ -4,22 +4,21 @@ import asyncio
 
 import pytest
 
-from kit.stack.incidents import brief, causes, watched
+from kit.stack.incidents import brief, watched
 from kit.stack.reasons import examine, logged
 from kit.stack.recording import MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 
 _FAULT_S = range(100, 140)
-_NO_DESCRIPTORS = "OSError: [Errno 24] Too many open files"
 
 
-def _call(spans, at, *, error=None, host="api-1", time_s=0.01, has_response=None):
+def _call(spans, at, *, error=None, host="api-1", time_s=0.01):
     top = spans.add("web GET", at, time_s + 0.002, error=error)
     facts = {"http.request.method": "GET", "url.full": f"http://{host}/item"}
     fields = {"kind": SpanKind.CLIENT, "facts": facts, "error": error}
     call = spans.add("web GET", at, time_s, parent=top, **fields)
-    if has_response or not error:
-        spans.add("api GET /item", at, time_s - 0.001, parent=call, error=error)
+    if not error:
+        spans.add("api GET /item", at, time_s - 0.001, parent=call)
 
 
 def _outage(**fault):
@@ -27,23 +26,6 @@ def _outage(**fault):
     for at in range(200):
         _call(spans, at, **fault if at in _FAULT_S else {})
     return spans
-
-
-@pytest.mark.parametrize(
-    ("fault", "cause"),
-    [
-        ({"error": _NO_DESCRIPTORS}, "web"),
-        ({"error": f"ConnectionError: /{'x' * 400}: {_NO_DESCRIPTORS}"}, "web"),
-        ({"error": "dial tcp 10.0.0.1:80: socket: too many open files"}, "web"),
-        ({"error": _NO_DESCRIPTORS, "has_response": True}, "api"),
-        ({"error": "could not open file: Too many open files"}, "api"),
-    ],
-)
-def test_caller_without_file_descriptors_is_at_fault(fault, cause):
-    [incident] = _outage(**fault).incidents(200)
-
-    assert causes(incident)[0] == cause
-    assert f"{cause} was" in incident["summary"]
 
 
 @pytest.mark.parametrize(
