@@ -28,7 +28,7 @@ from zerostate.trace_analysis.incidents.search import (
 from zerostate.trace_analysis.incidents.search.context import SearchContext
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import rule
-from zerostate.trace_analysis.incidents.shared.thresholds import MINOR_RATIO, MOST_SHARE
+from zerostate.trace_analysis.incidents.shared.thresholds import MINOR_RATIO
 
 _Cause = tuple[str, Mechanism | None]
 _Suspects = dict[_Cause, SuspectedCause]
@@ -137,7 +137,6 @@ def search(
             for each in by_server[loss.series.server]
             if context.is_beside(each, loss)
             and not _is_side_effect(each.core, loss.core)
-            and not _is_mostly_spared(timeline, each.core, loss.core)
         ]
         covered = partial(_covered_impact, {each: suspects[each] for each in others})
         cause = _choose(loss, {each: covered(each) for each in suspects[loss]})
@@ -166,26 +165,6 @@ def _is_side_effect(loss: Loss, other: Loss) -> bool:
         each.delay_s / max(1, median(each.rows["calls"])) for each in (loss, other)
     )
     return loss.is_far_milder(other) and delay_s * MINOR_RATIO <= other_s
-
-
-@rule
-def _is_mostly_spared(timeline: Timeline, loss: Loss, other: Loss) -> bool:
-    """Return whether a caller's calls stayed fast, apart from `loss`, while those in `other` did not.
-
-    A few slow calls of a second caller do not show that a delay on the way is the callee's.
-    """
-    if loss.series.service == other.series.service or not all(
-        each.is_delay and each.series.signal is Signal.TRANSIT for each in (loss, other)
-    ):
-        return False
-
-    def slow_share(each: Loss) -> float:
-        codes = {symptom.code for symptom in each.symptoms}
-        times_s = other.start_s, other.end_s
-        calls = sum(len(timeline.during(code, *times_s)) for code in codes)
-        return len(each.rows) / max(calls, 1)
-
-    return slow_share(other) >= MOST_SHARE and slow_share(loss) < 1 - MOST_SHARE
 
 
 def _by_cause(loss: Loss, candidates: Sequence[SuspectedCause]) -> _Suspects:
