@@ -27,12 +27,10 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MIN_AFFECTED,
     MIN_GAP_RATIO,
     MIN_GAP_S,
-    NEARLY_ALL_SHARE,
     ONSET_S,
     QUIET_S,
     STALL_S,
 )
-from zerostate.trace_analysis.reading.columns.spans import Array
 
 
 def attach_consequences(
@@ -200,10 +198,7 @@ def _is_side_effect(
         or (is_earlier and not cause.loss.is_delay)
     ):
         return False
-    if (loss.is_delay and is_smaller) and (
-        group.server in callees
-        or (group.server in waiting and _are_retries(timeline, cause, group))
-    ):
+    if loss.is_delay and is_smaller and group.server in callees:
         return True
     if loss.is_far_milder(cause.loss) or (loss.is_minor and is_smaller):
         # Other callees seem slow while a service is overloaded, or catches up afterwards.
@@ -235,35 +230,6 @@ def _is_side_effect(
     return group.server in waiting and lag_s <= (
         AFTERMATH_S if is_queueing else ONSET_S
     )
-
-
-@rule
-def _are_retries(timeline: Timeline, outage: FaultGroup, group: FaultGroup) -> bool:
-    """Return whether the requests in `group` were slow in their own code because they retried.
-
-    A backoff has no span, and an attempt may have lost its span. The former follows a failed
-    call, and the latter leaves a request without a caller in the failing service.
-    """
-    is_own_work = all(each.series.signal is Signal.OWN for each in group.symptoms)
-    if outage.loss.is_delay or not is_own_work:
-        return False
-    slow = group.loss.rows
-    times_s = group.start_s, float((slow["start_s"] + slow["request_time_s"]).max())
-    calls = timeline.calls_to(outage.server, *times_s)
-    served = timeline.served({outage.server}, *times_s)
-    has_failed = served["request_failed"] | served["lacks_caller"]
-    failed = np.append(
-        calls["trace_low"][calls["has_error"]], served["trace_low"][has_failed]
-    )
-    attempts = np.repeat(calls["trace_low"], calls["calls"])
-    repeated = np.append(_duplicates(attempts), _duplicates(served["trace_low"]))
-    has_retried = np.isin(slow["trace_low"], np.intersect1d(failed, repeated))
-    return bool(has_retried.mean() >= NEARLY_ALL_SHARE)
-
-
-def _duplicates(values: Array) -> Array:
-    distinct, counts = np.unique(values, return_counts=True)
-    return np.asarray(distinct[counts > 1])
 
 
 def _explains_peer(
