@@ -207,7 +207,7 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
         and not _is_added(last, episode, pause_s)
     ):
         return True
-    if _follows_rollback(last, episode) or _have_other_reasons(last, episode):
+    if _have_other_reasons(last, episode):
         return False
     # One error is one fault, whichever routes happen to be called.
     if message_key(episode.error):
@@ -279,17 +279,3 @@ def _have_other_reasons(one: Episode, other: Episode) -> bool:
     """Return whether two faults both have known reasons, and none applies to both."""
     keys, other_keys = _reasons_of(one), _reasons_of(other)
     return bool(keys and other_keys) and keys.isdisjoint(other_keys)
-
-
-@rule
-def _follows_rollback(release: Episode, episode: Episode) -> bool:
-    """Return whether a later fault occurred after the version blamed in `release` was rolled back."""
-    # The process with the most affected requests comes first.
-    blamed = {(each.service, each.version) for each in release.origins[:1]}
-    serving = {(each.service, each.version) for each in episode.origins}
-    return (
-        release.mechanism is Mechanism.DEPLOYMENT
-        and episode.mechanism is not Mechanism.DEPLOYMENT
-        and bool(blamed and serving)
-        and serving.isdisjoint(blamed)
-    )

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kit.stack.incidents import causes, mechanism, seconds
+from kit.stack.incidents import causes, seconds
 from kit.stack.recording import MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.incidents.detector.records import (
@@ -22,19 +22,6 @@ from zerostate.trace_analysis.incidents.lifecycle.unexplained import unexplained
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.summaries import Summary
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
-
-
-@pytest.mark.parametrize(
-    ("rollback_s", "expected"), [(140, ["deployment", None]), (400, ["deployment"])]
-)
-def test_failures_after_a_rollback_are_not_the_releases(rollback_s, expected):
-    spans = Recording()
-    for at in range(400):
-        resource = {"service.version": "2" if 100 <= at < rollback_s else "1"}
-        is_failing = 100 <= at < 140 or 240 <= at < 270
-        spans.add("web GET", at, error="500" if is_failing else None, resource=resource)
-
-    assert [mechanism(each) for each in spans.incidents(400)] == expected
 
 
 def test_reason_about_the_requests_of_a_minor_episode_is_not_the_incidents():
