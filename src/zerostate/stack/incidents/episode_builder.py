@@ -18,10 +18,7 @@ from zerostate.trace_analysis.incidents.episodes.episode import (
     Episode,
     explain_symptoms,
 )
-from zerostate.trace_analysis.incidents.episodes.revisions import (
-    merge_releases,
-    with_reasons,
-)
+from zerostate.trace_analysis.incidents.episodes.revisions import with_reasons
 from zerostate.trace_analysis.incidents.episodes.without_spans import (
     hanging_episode,
     unfinished,
@@ -137,7 +134,7 @@ class EpisodeBuilder:
             episodes.append(
                 with_reasons(replace(episode, origins=tuple(origins)), reasons or ())
             )
-        return merge_releases(episodes), self._is_complete
+        return episodes, self._is_complete
 
     async def _read_meters(
         self, services: frozenset[str], query: EpisodeQuery

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
-from itertools import filterfalse
 from typing import Final
 
 import numpy as np
@@ -17,10 +16,7 @@ from zerostate.trace_analysis.incidents.episodes.episode import (
 )
 from zerostate.trace_analysis.incidents.reasons.exceptions import is_response
 from zerostate.trace_analysis.incidents.search.infrastructure import BROKER
-from zerostate.trace_analysis.incidents.search.suspect import Mechanism
-from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
-from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S
 
 _COMPARED_CHARS: Final = 80
 """A shortened error keeps at least this much of its end."""
@@ -63,20 +59,6 @@ def with_reasons(episode: Episode, reasons: Sequence[Reason]) -> Episode:
     return replace(episode, reasons=tuple(marked))
 
 
-def merge_releases(episodes: Sequence[Episode]) -> list[Episode]:
-    """Merge each fault into a concurrent bad deployment, if its reasons blame that deployment."""
-    result = list(filter(_is_release, episodes))
-    releases = len(result)
-    for episode in filterfalse(_is_release, episodes):
-        for at, release in enumerate(result[:releases]):
-            if _is_part_of_release(episode, release):
-                result[at] = combined(release, episode)
-                break
-        else:
-            result.append(episode)
-    return result
-
-
 def combined(main: Episode, other: Episode) -> Episode:
     """Merge two diagnoses of the same fault. Requests that both include count once."""
     names = {each.name for each in main.causes}
@@ -112,16 +94,6 @@ def combined(main: Episode, other: Episode) -> Episode:
             main.failed_requests, sum(e.failed for e in entries), other.failed_requests
         ),
     )
-
-
-@rule
-def _is_part_of_release(episode: Episode, release: Episode) -> bool:
-    is_blamed = any(each.cause == release.subsystem for each in episode.reasons)
-    return is_blamed and abs(release.start_s - episode.start_s) <= ONSET_S
-
-
-def _is_release(episode: Episode) -> bool:
-    return episode.mechanism is Mechanism.DEPLOYMENT and not episode.hold_rule
 
 
 def _other_reasons(episode: Episode, other: Episode) -> list[Reason]:

@@ -368,9 +368,9 @@ def test_callee_does_not_explain_the_deployment_of_its_caller():
         top = spans.add("web GET", at, 2 * time_s, resource=_version(at >= 100))
         spans.add("api GET", at, time_s, parent=top)
 
-    [incident] = spans.incidents(200)
+    found = {mechanism(each): causes(each) for each in spans.incidents(200)}
 
-    assert (causes(incident), mechanism(incident)) == (["web", "api"], "deployment")
+    assert found == {"deployment": ["web"], None: ["web", "api"]}
 
 
 def test_slow_callee_explains_a_later_wait_for_connections():

@@ -235,21 +235,6 @@ def test_cache_is_not_blamed_for_a_new_loop_of_queries():
     assert (found.cause, found.reasons) == ("web", {})
 
 
-def test_release_that_fails_itself_and_its_callee_is_one_incident():
-    spans = Recording()
-    for at in TIMES:
-        resource = {"service.version": "2" if at >= 100 else "1"}
-        spans.add("web POST", at, resource=resource, **slow(at >= 100))
-        top = spans.add("web GET", at, 0.03, resource=resource)
-        client = call(spans, top, "web GET", 0.02, resource=resource)
-        spans.add("api GET", at + 0.002, parent=client, **failing(at >= 100))
-
-    found = examine(spans)
-
-    assert [each["name"] for each in found.incident["causes"]] == ["web", "api"]
-    assert mechanism(found.incident) == "deployment"
-
-
 def test_neighbour_that_was_always_slower_on_a_host_does_not_prove_it():
     spans = Recording()
     for at in TIMES:

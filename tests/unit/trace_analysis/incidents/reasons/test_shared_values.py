@@ -12,7 +12,6 @@ from kit.stack.reasons import (
     failing,
     requests,
     slow,
-    thrown,
 )
 from kit.stack.recording import Recording
 from zerostate.stack.comparison import evidence
@@ -264,22 +263,6 @@ def test_release_of_a_caller_that_breaks_its_callee_is_the_first_cause():
         " (80 of 80 sampled affected requests, and 0 of 40 sampled earlier ones)"
     }
     assert found.traces("version") == list(range(100, 200))
-
-
-def test_release_keeps_the_reasons_of_the_callee_that_it_breaks():
-    spans = Recording()
-    failure = {"error": "no sku", "events": [thrown("KeyError", "no sku")]}
-    for at in TIMES:
-        is_new = at >= 100
-        resource = {"service.version": "2" if is_new else "1"}
-        top = spans.add("web GET", at, 0.8 if is_new else 0.03, resource=resource)
-        client = call(spans, top, "web GET", 0.02, resource=resource)
-        spans.add("api GET", at + 0.002, parent=client, **(failure if is_new else {}))
-
-    found = examine(spans)
-
-    assert (found.cause, list(found.reasons)) == ("web", ["version", "exception"])
-    assert "The root exception is KeyError: no sku" in found.incident["summary"]
 
 
 @pytest.mark.parametrize("release_s", [80, 108])
