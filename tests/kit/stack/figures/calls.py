@@ -17,7 +17,7 @@ from kit.stack.figures.scenario import (
     varied,
     were_slow,
 )
-from kit.stack.figures.statements import Between, expect
+from kit.stack.figures.statements import expect
 from kit.stack.reasons import FAULT, call, failing
 from kit.stack.recording import JOBS, MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
@@ -214,41 +214,6 @@ def unanswered_path(random):
     )
 
 
-def surge(random):
-    spans, requests = Recording(), {"bot": [], "browser": []}
-    for at_s, is_slow in arrivals(random):
-        bots = 3 if is_slow else int(at_s) % 5 == 0
-        for n, agent in enumerate(["browser"] + ["bot"] * bots):
-            own_s = varied(random, 0.4 if is_slow else 0.01)
-            facts = {"user_agent.original": agent}
-            requests[agent].append(
-                spans.add("web GET", at_s + n / 8, own_s, facts=facts)
-            )
-    everything = requests["bot"] + requests["browser"]
-
-    def rate(spans, period, error_ratio):
-        true_rate = len(during(spans, period)) / len(period)
-        return Between(true_rate * (1 - error_ratio), true_rate * (1 + error_ratio))
-
-    # The share of a value is estimated from 80 requests of the fault and 40 earlier ones.
-    rates = expect(
-        "rates",
-        rate=rate(requests["bot"], FAULT, 0.15),
-        usual=rate(requests["bot"], range(FAULT.start), 0.5),
-        total=rate(everything, FAULT, 0.02),
-    )
-    slow = during(everything)
-    return Scenario(
-        spans,
-        [
-            rates,
-            lasted("slow under more load", slow),
-            expect("slow_own_work", **times(everything)),
-            were_slow(len(slow)),
-        ],
-    )
-
-
 def _victims(random, spans, fault, slow_s):
     return [
         spans.add(
@@ -329,7 +294,6 @@ SCENARIOS = (
     crash_loop,
     poison_message,
     unanswered_path,
-    surge,
     expensive_route,
     expensive_client,
 )

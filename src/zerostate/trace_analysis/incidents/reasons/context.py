@@ -19,7 +19,6 @@ from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES, Effect
 from zerostate.trace_analysis.incidents.reasons.samples import (
     RequestSample,
-    load_sample,
     longest_sample,
     sample_of,
 )
@@ -164,11 +163,6 @@ class ReasonContext:
         return sample_of(self.timeline, self.alike)
 
     @cached_property
-    def load(self) -> RequestSample:
-        """A sample of the requests to the affected component, now and before, if their rate has risen."""
-        return load_sample(self.timeline, self.main, self.ranges)
-
-    @cached_property
     def longest(self) -> RequestSample:
         """The longest requests of a service that was busy, and earlier ones."""
         return longest_sample(self.timeline, self.service, self.ranges)
@@ -219,7 +213,7 @@ class ReasonContext:
 
     def traces(self) -> list[bytes]:
         """Return the ids of the traces to read, the most important first."""
-        rows = np.concatenate([self.sample.rows, self.load.rows, self.longest.rows])
+        rows = np.concatenate([self.sample.rows, self.longest.rows])
         rows = rows[np.argsort(rows["trace_low"], kind="stable")]
         pairs = rows[["trace_high", "trace_low"]].tolist()
         return list(

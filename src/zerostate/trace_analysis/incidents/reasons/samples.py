@@ -5,10 +5,8 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.impact.load import risen_rates
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
-from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.contrast import (
     EARLIEST,
     ComparedRequests,
@@ -17,9 +15,7 @@ from zerostate.trace_analysis.incidents.measure.saturation import ComparedRanges
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
-    BASELINE_S,
     CERTAIN_SHARE,
-    MIN_BASELINE,
 )
 from zerostate.trace_analysis.reading.columns.spans import Array, by_start
 
@@ -71,34 +67,6 @@ def sample_of(timeline: Timeline, symptoms: Sequence[Symptom]) -> RequestSample:
         ratio = len(np.unique(abnormal)) / len(np.unique(affected["trace_low"]))
         sample.requests.weights[sample.requests.is_affected] *= ratio
     return sample
-
-
-def load_sample(
-    timeline: Timeline, main: Symptom, ranges: ComparedRanges
-) -> RequestSample:
-    """Sample all requests to an affected service or dependency, weighted in requests per second.
-
-    The sample is empty unless their rate has risen.
-    """
-    series = main.series
-    is_served = series.signal in (Signal.OWN, Signal.REQUEST, Signal.TRANSIT)
-    signal = Signal.OWN if is_served else series.signal
-    start_s, end_s = ranges.during_s[0], main.last_s
-    parts = [
-        timeline.during(code, start_s - BASELINE_S, end_s)
-        for code, each in enumerate(timeline.series)
-        if (each.server, each.signal) == (series.server, signal)
-    ]
-    rows = by_start(np.concatenate([timeline.rows[:0], *parts]))
-    now, before = rows[rows["start_s"] >= start_s], rows[rows["start_s"] < start_s]
-    is_comparable = min(len(now), len(before)) >= MIN_BASELINE
-    if not (is_comparable and risen_rates(rows, start_s, end_s)):
-        return _sample(rows[:0], rows[:0], rows[:0])
-    lengths_s = end_s - start_s + 1, start_s - before["start_s"][0] + 1
-    rows, requests = _sample(now, rows[:0], before)
-    weights = requests.weights * rows["weight"]
-    weights /= np.where(requests.is_affected, *lengths_s)
-    return RequestSample(rows, requests._replace(weights=weights))
 
 
 def longest_sample(

@@ -36,7 +36,6 @@ from zerostate.trace_analysis.incidents.reasons.retries import retry_storm
 from zerostate.trace_analysis.incidents.reasons.surges import (
     expensive_client,
     expensive_route,
-    surge,
 )
 from zerostate.trace_analysis.incidents.reasons.tables import slow_table
 from zerostate.trace_analysis.incidents.reasons.workers import occupying_job
@@ -56,7 +55,6 @@ SOURCES: Final[Sequence[Callable[[ReasonContext], Iterator[Reason]]]] = (
     occupying_job,
     blamed_value,
     shared_value,
-    surge,
     expensive_route,
     expensive_client,
     unfinished_path,
@@ -83,7 +81,7 @@ def reasons_of(context: ReasonContext) -> list[Reason]:
             found.setdefault(reason.kind, _with_range(context, reason))
     if error := found.get("exception") or found.get("log") or status_message(context):
         found |= {each.kind: each for each in named_dependency(context, error)}
-    # What the deliveries of a message or the requests of a surge share only identifies them.
+    # What the deliveries of a message or the requests of a client share only identifies them.
     if "message" in found or "surge" in found:
         found.pop("attribute", None)
     # That a crashing service refuses its callers says nothing about why it crashes.

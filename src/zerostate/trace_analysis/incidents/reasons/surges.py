@@ -1,15 +1,8 @@
-"""The route or the value, such as a tenant, whose requests account for a rise in load."""
-
-from typing import Final
-
-import numpy as np
+"""The route or the value, such as a tenant, whose added requests occupy a service."""
 
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.impact.load import new_demand
 from zerostate.trace_analysis.incidents.impact.losses import MAX_SPARED
-from zerostate.trace_analysis.incidents.measure.statistics import (
-    evidence,
-)
 from zerostate.trace_analysis.incidents.reasons.attributes import candidates, is_result
 from zerostate.trace_analysis.incidents.reasons.context import (
     ReasonContext,
@@ -19,69 +12,7 @@ from zerostate.trace_analysis.incidents.reasons.context import (
 )
 from zerostate.trace_analysis.incidents.shared.decisions import Unmet, rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
-from zerostate.trace_analysis.incidents.shared.thresholds import (
-    CERTAIN_SHARE,
-    MOST_SHARE,
-)
-from zerostate.trace_analysis.reading.columns.spans import Array
-
-_MIN_EVIDENCE: Final = 12.0
-
-_MAX_USUAL_SHARE: Final = 0.3
-
-
-@rule
-def surge(context: ReasonContext) -> Reasons:
-    requests, is_read = context.load.requests, context.is_read(context.load)
-    is_now, is_before = requests.is_affected & is_read, requests.is_earlier & is_read
-    if not (is_now.any() and is_before.any()):
-        return unmet("the load has not risen, or its traces were not read")
-
-    def rates(mask: Array) -> list[float]:
-        weights = requests.weights
-        return [
-            weights[each].sum() * np.average(mask, weights=weights * (each & is_read))
-            for each in (requests.is_affected, requests.is_earlier)
-        ]
-
-    total, usual_total = rates(is_now | is_before)
-    found = []
-    for each in candidates(context, context.load):
-        now, before = each.has_value[is_now], each.has_value[is_before & each.has_key]
-        if (
-            (each.key.scope, each.operator) != ("span", "=")
-            or each.is_of_process
-            or is_result(context, each.key)
-            or not len(before)
-            or before.mean() > _MAX_USUAL_SHARE
-        ):
-            continue
-        rate, usual = rates(each.has_value)
-        score = float(evidence(now.sum(), len(now), before.sum(), len(before)))
-        is_cause = rate - usual >= MOST_SHARE * (total - usual_total)
-        if (
-            is_cause
-            and now.mean() > before.mean()
-            and score >= _MIN_EVIDENCE + each.chance
-        ):
-            found.append((score, each, rate, usual))
-    if not found:
-        return unmet(
-            "no attribute value accounts for the added requests",
-            rate=total,
-            usual=usual_total,
-        )
-    _, best, rate, usual = max(
-        found,
-        key=lambda each: (-len(each[1].values), each[0], each[1].has_identifying_key),
-    )
-    yield Reason(
-        "surge",
-        fact("surge", condition=best.fact),
-        fact("rates", rate=rate, usual=usual, total=total),
-        EvidenceQuery("traces", f"{{ {' && '.join(best.conditions())} }}"),
-    )
-    return None
+from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
 
 
 @rule

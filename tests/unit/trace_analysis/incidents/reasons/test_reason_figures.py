@@ -10,7 +10,6 @@ from kit.stack.reasons import (
     examine_all,
     failing,
     metric,
-    slow,
     slowdown,
 )
 from kit.stack.recording import Recording
@@ -28,20 +27,6 @@ def test_metric_of_time_is_converted_from_its_unit(unit, per_s):
     assert examine(slowdown(), metrics=[delay]).reasons == {
         "event_loop": "The event loop of web was blocked (delay 700 ms, instead of 20 ms)"
     }
-
-
-def test_surge_counts_the_requests_that_sampling_dropped():
-    spans = Recording()
-    for at in TIMES:
-        for n in range(5 if at in FAULT else 1):
-            agent, weight = ("bot", 8) if n else ("browser", 2)
-            fields = {"facts": {"user_agent.original": agent}} | slow(at in FAULT)
-            spans.add("web GET", at + n / 1_000, weight=weight, **fields)
-
-    assert examine(spans).reasons["surge"] == (
-        "Requests with user_agent.original = bot surged"
-        " (about 32 per second instead of 0, of 34 in all)"
-    )
 
 
 def _calling(failures_at):

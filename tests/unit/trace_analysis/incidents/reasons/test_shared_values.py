@@ -1,4 +1,4 @@
-"""Tests of the attribute, flag, version or surge that affected requests have in common."""
+"""Tests of the attribute, flag or version that affected requests have in common."""
 
 import tracemalloc
 
@@ -270,39 +270,3 @@ def test_release_shortly_before_or_after_the_start_is_not_named(release_s):
     found = examine(_released_caller(release_s))
 
     assert (found.cause, found.reasons) == ("api", {})
-
-
-def _loaded(extra, agent_of, usual=1, times_s=TIMES):
-    """Return a recording with `extra` more requests in each second of the fault."""
-    spans = Recording()
-    for at in times_s:
-        for n in range(usual + extra * (at in FAULT)):
-            facts = {"user_agent.original": agent_of(at, n)}
-            spans.add("web GET", at + n / 1_000, facts=facts, **slow(at in FAULT))
-    return spans
-
-
-def test_surge_names_the_value_of_the_added_requests():
-    found = examine(_loaded(4, lambda at, n: "bot" if n else f"browser {at % 3}"))
-
-    assert found.reasons["surge"] == (
-        "Requests with user_agent.original = bot surged"
-        " (about 4 per second instead of 0, of 5 in all)"
-    )
-    assert found.traces("surge") == sorted([*FAULT] * 4)
-
-
-def test_surge_names_a_value_that_remains_a_minority():
-    spans = _loaded(4, lambda _, n: "bot" if n >= 5 else "browser", 5, range(40, 160))
-
-    assert "= bot surged" in examine(spans).reasons["surge"]
-
-
-def test_surge_states_high_rates_without_an_exponent():
-    spans = _loaded(109, lambda _, n: "bot" if n else "browser", 1, range(40, 112))
-
-    assert "(about 110 per second " in examine(spans).reasons["surge"]
-
-
-def test_load_that_rises_for_all_values_is_no_surge():
-    assert examine(_loaded(4, lambda at, n: f"browser {(at + n) % 4}")).reasons == {}

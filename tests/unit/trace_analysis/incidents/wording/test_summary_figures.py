@@ -36,6 +36,7 @@ _EXEMPT = {
         "affected",
         "failed",
         "never_ended",
+        "rates",
     ),
     "test_periods.py checks the number of all requests exactly.": ("harm",),
     "test_worker_faults.py checks their figures exactly.": (
