@@ -149,32 +149,6 @@ def retry_storm(random):
     )
 
 
-def crash_loop(random):
-    spans, failed, processes = Recording(), [], set()
-    crashes_s = (100, 120, 140, 160)
-    for at_s, _ in arrivals(random, range(300)):
-        is_down = any(0 <= at_s - each < 10 for each in crashes_s)
-        failure = failing(is_down, "connection refused")
-        top = spans.add("web GET", at_s, 0.03, **failure)
-        sent = call(spans, top, "web GET", 0.02, facts=NO_RESPONSE, **failure)
-        if is_down:
-            failed.append(sent)
-        else:
-            pid = 1 + sum(each < at_s for each in crashes_s)
-            processes.add(pid)
-            spans.add(
-                "api GET", at_s + 0.002, parent=sent, resource={"process.pid": pid}
-            )
-    return Scenario(
-        spans,
-        [
-            expect("restarts", count=len(processes) - 1),
-            lasted("unreachable", failed),
-            have_failed(len(failed)),
-        ],
-    )
-
-
 def poison_message(random):
     spans, failed, poisoned = Recording(), [], 0
     for at_s, is_failing in arrivals(random):
@@ -291,7 +265,6 @@ SCENARIOS = (
     unresolved_names,
     sampled_unresolved_names,
     retry_storm,
-    crash_loop,
     poison_message,
     unanswered_path,
     expensive_route,

@@ -31,7 +31,6 @@ from zerostate.trace_analysis.incidents.reasons.redeliveries import (
     dead_letters,
     poison_message,
 )
-from zerostate.trace_analysis.incidents.reasons.restarts import crash_loop
 from zerostate.trace_analysis.incidents.reasons.retries import retry_storm
 from zerostate.trace_analysis.incidents.reasons.surges import (
     expensive_client,
@@ -63,7 +62,6 @@ SOURCES: Final[Sequence[Callable[[ReasonContext], Iterator[Reason]]]] = (
     operator_action,
     retry_storm,
     saturated_resources,
-    crash_loop,
     slower_line,
     root_exception,
     new_message,

@@ -1,9 +1,9 @@
-"""Tests of blocking calls, retry storms, crash loops and messages that always fail."""
+"""Tests of blocking calls, retry storms and messages that always fail."""
 
 import pytest
 
 from kit.stack.reasons import FAULT, TIMES, call, examine, examine_all, failing
-from kit.stack.recording import JOBS, MYSQL, Recording, http
+from kit.stack.recording import JOBS, MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 
 _ALTER = MYSQL | {"db.statement": "ALTER TABLE stock ADD note text"}
@@ -80,62 +80,6 @@ def test_retries_that_add_little_load_are_no_reason(spans):
     [found] = [each for each in examine_all(spans) if each.cause == "api"]
 
     assert "retries" not in found.reasons
-
-
-def _restarting(process_at, version_at=lambda _: "1"):
-    """Return a recording in which no process responds where `process_at` returns None."""
-    spans = Recording()
-    for at in range(300):
-        process = process_at(at)
-        failure = failing(process is None, "connection refused")
-        top = spans.add("web GET", at, 0.03, **failure)
-        facts = _REQUEST if failure else http(200)
-        client = call(spans, top, "web GET", 0.02, facts=facts, **failure)
-        if process is not None:
-            resource = {"process.pid": process, "service.version": version_at(at)}
-            spans.add("api GET", at + 0.002, parent=client, resource=resource)
-    return spans
-
-
-def _crashing(at):
-    """Return the process of a service that is down for 10 s at 100, 120 and 140 s."""
-    life, age_s = divmod(min(at, 159) - 90, 20)
-    return 1 if at < 100 else None if age_s >= 10 and life < 3 else life + 1
-
-
-def test_processes_that_die_one_after_another_are_a_crash_loop():
-    found = examine(_restarting(_crashing))
-
-    assert found.reasons == {
-        "restarts": "api went down and restarted 3 times"
-        " (calls failed between each process and the next)"
-    }
-
-
-@pytest.mark.parametrize("other", [{"process.pid": 99}, {"k8s.pod.name": "api-9"}])
-def test_query_of_a_crash_loop_returns_its_processes_and_the_failed_calls(other):
-    spans = _restarting(_crashing)
-    spans.serve("api GET", range(300), resource=other)
-
-    found = examine(spans)
-
-    assert found.traces("restarts")[:70] == list(range(80, 150))
-
-
-@pytest.mark.parametrize(
-    "spans",
-    [
-        _restarting(lambda at: None if at in FAULT else 1 + (at > 100)),
-        _restarting(_crashing, lambda at: str(_crashing(at))),
-        _restarting(
-            lambda at: None if at in FAULT and at % 10 in (2, 4, 6, 8) else at // 10
-        ),
-        _restarting(lambda at: None if at in FAULT and at % 2 else at),
-    ],
-    ids=["one restart", "new versions", "recycled workers", "a process per request"],
-)
-def test_other_replacements_of_processes_are_no_crash_loop(spans):
-    assert "restarts" not in examine(spans).reasons
 
 
 def _consuming(identity_at, times_s=TIMES):

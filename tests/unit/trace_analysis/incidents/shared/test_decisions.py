@@ -65,10 +65,10 @@ def test_log_has_rejected_alarms_and_holds(decisions):
 
 
 def test_rule_that_finds_nothing_is_logged_without_deciding(decisions):
-    own = [each for each in decisions if each.rule == "reasons.restarts.crash_loop"]
+    own = [each for each in decisions if each.rule == "reasons.surges.expensive_route"]
 
     assert {each.applies for each in own} == {False}
-    assert own[0].verdict.endswith("(restarts=0, processes=0)")
+    assert own[0].verdict.endswith("(during=60, before=300)")
     assert {each.rule for each in decisions} < RULES.keys()
 
 

@@ -37,6 +37,7 @@ _EXEMPT = {
         "failed",
         "never_ended",
         "rates",
+        "restarts",
     ),
     "test_periods.py checks the number of all requests exactly.": ("harm",),
     "test_worker_faults.py checks their figures exactly.": (
