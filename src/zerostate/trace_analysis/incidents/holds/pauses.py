@@ -33,7 +33,7 @@ _RUNNING: Final = define(
 )
 _FINISHED: Final = define(
     "held_as_finished",
-    "It ran only briefly, and not in production, so it may be a program that has finished.",
+    "It ran only briefly, so it may be a program or a batch that has finished.",
 )
 
 _MAX_SCRIPT_S: Final = 900
@@ -61,7 +61,10 @@ def judge(context: HoldContext) -> Iterator[BoundedHold]:
     # A job with a longer period is no batch.
     is_frequent = not change.track.series.operation or change.usual_gap_s < MIN_GAP_S
     if change.share == 1 and is_frequent and _may_have_finished(context):
-        yield BoundedHold(Hold(_RULE, _FINISHED(), change.alarm_s, is_final=True))
+        # Even in production, a service that goes on may finish a batch.
+        stop = Stop.IN_PRODUCTION if change.track.series.operation else Stop.AMBIGUOUS
+        hold = Hold(_RULE, _FINISHED(), change.alarm_s, is_final=True)
+        yield BoundedHold(hold, stop=stop)
     if change.track.series.operation or change.share < 1:
         return
     outages = [Interval(e.start_s, e.progress.end_s) for e in context.outages]

@@ -154,7 +154,7 @@ class Charges:
                 codes[id(part.series)] = (
                     encode(part.series, series),
                     encode(part.labels, labels),
-                    np.append(encode(part.origins, origins), -1),
+                    np.append(encode(part.origins, origins), np.int32(-1)),
                 )
             own = rows[end : (end := end + len(part.rows))]
             new = codes[id(part.series)]

@@ -58,7 +58,7 @@ def test_known_error_that_is_logged_five_times_as_often_is_an_incident():
     ids=["2 s", "5 s", "15 s", "batch"],
 )
 def test_frequent_job_that_stops_is_reported(period_s, first_s, is_reported):
-    spans = Recording().serve("api GET", range(0, 2_200, 2))
+    spans = Recording(_PRODUCTION).serve("api GET", range(0, 2_200, 2))
     spans.serve("api settle", range(first_s, 1_900, period_s), kind=SpanKind.INTERNAL)
 
     assert _causes(spans.incidents(2_200)) == ["api"] * is_reported
