@@ -7,7 +7,7 @@ or has varied more than chance explains.
 """
 
 from collections.abc import Iterator
-from typing import NamedTuple, final
+from typing import Final, NamedTuple, final
 
 import numpy as np
 
@@ -19,6 +19,9 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
 from zerostate.trace_analysis.incidents.shared import thresholds
 from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED
 from zerostate.trace_analysis.reading.columns.spans import Array
+
+_DRIFT_RATIO: Final = 2
+"""A share drifts with the load and the mix of requests, by up to this many times itself."""
 
 
 class SignificantWindow(NamedTuple):
@@ -41,6 +44,7 @@ class Test(NamedTuple):
         first_step: Only the steps from this one on can raise an alarm.
         is_timed: Whether the values are times, of which a few long ones may outweigh many.
         is_pooled: Whether to skip times with a single series, which has its own test.
+        max_drift: A rise of more than this counts, however large the share was before.
     """
 
     scale: Scale
@@ -48,6 +52,7 @@ class Test(NamedTuple):
     first_step: int
     is_timed: bool = False
     is_pooled: bool = False
+    max_drift: float = thresholds.MIN_SHARE
 
 
 def significant_tracks(tracks: Array, steps: Array, cells: Array, test: Test) -> Array:
@@ -168,10 +173,7 @@ class _Histograms:
         hits, usual = weights[lasts + 1] - weights[firsts], usual[start_of[is_tested]]
         share, usual_share = hits / hits[:, :1], usual / usual[:, :1]
         rise, columns = share - usual_share, np.arange(len(values))
-        # A rise of a few requests in a thousand matters only if they were as rare before.
-        is_large = rise >= np.maximum(
-            test.min_rise, np.minimum(usual_share, thresholds.MIN_SHARE)
-        )
+        is_large = rise >= test.min_rise
         if test.is_timed:
             means_s = (usual_share * np.diff(values, prepend=0)).sum(1, keepdims=True)
             is_costly = rise * values >= thresholds.MIN_ADDED_TIME_RATIO * means_s
@@ -179,6 +181,7 @@ class _Histograms:
                 values
                 >= np.maximum(thresholds.STALL_S, thresholds.MINOR_RATIO * means_s)
             )
+        is_large &= rise >= np.minimum(_DRIFT_RATIO * usual_share, test.max_drift)
         at, column = np.nonzero(
             (columns >= lowest[is_tested, None])
             & (columns <= highest[is_tested, None])

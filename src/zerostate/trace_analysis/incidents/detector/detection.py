@@ -37,6 +37,7 @@ from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.statistics import quantile
 from zerostate.trace_analysis.incidents.measure.summaries import CELL, Summary
 from zerostate.trace_analysis.incidents.measure.tracks import (
+    DELAYS,
     HIT,
     OUTCOMES,
     Effect,
@@ -62,6 +63,8 @@ from zerostate.trace_analysis.reading.tables.conventions import NETWORK_CHECKS
 _CHUNK_CELLS: Final = 20_000
 """Short tracks are first tested in chunks of this size, which takes a fraction of the time."""
 
+_MAX_SLOW_DRIFT: Final = 0.3
+"""A busy host moves up to this share of the requests into the usual tail of their durations."""
 
 _ASSUMED_SUCCESSES: Final = 100
 """Failed checks of a peer need no history. A recovery is judged against this many successes."""
@@ -160,7 +163,8 @@ class _Detector:
         scale = scale_of(track.series.signal, track.effect, step_s)
         is_timed = track.effect is Effect.SLOW and step_s <= thresholds.RESOLUTIONS_S[1]
         rise, first_step = min_rise(track, step_s), int(since_s // step_s)
-        return Test(scale, rise, first_step, is_timed, track.is_pooled)
+        drift = _MAX_SLOW_DRIFT if track.effect in DELAYS else thresholds.MIN_SHARE
+        return Test(scale, rise, first_step, is_timed, track.is_pooled, drift)
 
     def _steps(self, cells: Array) -> Array:
         return np.asarray(cells["start_s"] // self._batch.step_s, np.int64)

@@ -154,10 +154,17 @@ def test_recurring_bursts_delay_an_outage_but_do_not_hide_it():
 
 
 @pytest.mark.parametrize(("usual", "is_alarm"), [(0, True), (400, False)])
-def test_rise_below_five_points_must_double_the_share(usual, is_alarm):
+def test_rise_below_five_points_must_triple_the_share(usual, is_alarm):
     steps = [(usual, 10_000)] * 20 + [(usual + 300, 10_000)]
 
     assert bool(_alarm_steps(steps, _FAILING._replace(min_rise=0.005))) == is_alarm
+
+
+@pytest.mark.parametrize(("hits", "is_alarm"), [(450, False), (550, True)])
+def test_rise_beyond_the_largest_drift_needs_no_ratio(hits, is_alarm):
+    steps = [(200, 1_000)] * 20 + [(hits, 1_000)]
+
+    assert bool(_alarm_steps(steps, _FAILING._replace(max_drift=0.3))) == is_alarm
 
 
 def test_alarms_come_only_from_failing_steps_since_the_first_step():
