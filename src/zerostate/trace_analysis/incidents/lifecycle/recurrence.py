@@ -1,5 +1,6 @@
 """The merging of repeated occurrences of one fault into one incident."""
 
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
@@ -73,7 +74,7 @@ def assemble(
     # The episodes of each fault, and their end. An intermittent one may have thousands.
     by_subsystem: defaultdict[tuple[str, str], list[tuple[list[Episode], float]]]
     by_subsystem = defaultdict(list)
-    for episode in distinct:
+    for episode in _severe_first(distinct):
         earlier = by_subsystem[episode.environment, episode.subsystem]
         own, end_s, alone = list[Episode](), 0.0, incident_of([episode])
         for at in range(len(earlier) - 1, max(-1, len(earlier) - MAX_CAUSES), -1):
@@ -111,6 +112,26 @@ def _distinct(episodes: Iterable[Episode]) -> list[Episode]:
             positions[key] = len(found)
             found.append(episode)
     return found
+
+
+def _severe_first(episodes: Sequence[Episode]) -> list[Episode]:
+    """Move each minor episode behind a severe one of its subsystem that begins just after it.
+
+    A minor episode can join an incident, but never be its first. `episodes` are sorted by start.
+    """
+    severe_s = defaultdict[tuple[str, str], list[float]](list)
+    for each in episodes:
+        if not each.is_minor:
+            severe_s[each.environment, each.subsystem].append(each.start_s)
+
+    def position(episode: Episode) -> tuple[float, bool]:
+        starts_s = severe_s[episode.environment, episode.subsystem]
+        at = bisect_left(starts_s, episode.start_s)
+        limit_s = min(episode.start_s + AFTERMATH_S, episode.end_s)
+        is_moved = at < len(starts_s) and starts_s[at] <= limit_s
+        return starts_s[at] if is_moved else episode.start_s, episode.is_minor
+
+    return sorted(episodes, key=position)
 
 
 def _is_reported(latest: Episode, episodes: Iterable[Episode]) -> bool:

@@ -18,6 +18,7 @@ from zerostate.trace_analysis.incidents.episodes.without_spans import (
     episode_without_spans,
 )
 from zerostate.trace_analysis.incidents.lifecycle.incident import Incident
+from zerostate.trace_analysis.incidents.lifecycle.recurrence import assemble
 from zerostate.trace_analysis.incidents.lifecycle.unexplained import unexplained
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.summaries import Summary
@@ -42,6 +43,26 @@ def test_reason_about_the_requests_of_a_minor_episode_is_not_the_incidents():
 
     assert Incident([main, minor], [change]).reasons == reasons[1:]
     assert Incident([minor], [change]).reasons == reasons
+
+
+@pytest.mark.parametrize(("minor_s", "starts_s"), [(170, [200]), (50, [50, 200])])
+def test_minor_episode_that_begins_just_before_a_severe_one_joins_it(minor_s, starts_s):
+    def episode(operation, start_s):
+        change = Change(
+            track=Track(
+                Series("", "web", operation, Signal.OWN, "web", "web"), Effect.SLOW
+            ),
+            step_s=10,
+            start_s=start_s,
+            alarm_s=start_s + 10,
+            checkpoints=(Progress(500, 400, 400, 500),),
+            usual_gap_s=1,
+        )
+        return replace(episode_without_spans(change), end_s=400)
+
+    episodes = [replace(episode("GET", minor_s), is_minor=True), episode("PUT", 200)]
+
+    assert [each.start_s for each in assemble(episodes, {}, {}, [], [])] == starts_s
 
 
 def test_one_slow_request_beside_a_fault_is_no_incident():
