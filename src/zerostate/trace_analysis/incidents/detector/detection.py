@@ -365,7 +365,25 @@ class _Detector:
         weights = window["weight"]
         hits = weights[is_abnormal].sum()
         is_mixture = hits < weights[window["level"] >= significant.level].sum() / 2
+        if not (is_slow or is_mixture):
+            is_mixture = _follows_mix(window, baseline, significant.level)
         return None if is_mixture or not is_known.any() else (level, limits)
+
+
+def _follows_mix(window: Array, baseline: Array, level: int) -> bool:
+    """Return whether the usual shares of the series account for most of a rise in their joint share."""
+    is_hit = baseline["level"] >= level
+    usual = np.average(is_hit, weights=baseline["weight"])
+    expected = np.full(len(window), usual)
+    for code in np.intersect1d(window["series"], baseline["series"]).tolist():
+        is_own = baseline["series"] == code
+        own = np.average(is_hit[is_own], weights=baseline["weight"][is_own])
+        expected[window["series"] == code] = own
+    share, explained = (
+        np.average(each, weights=window["weight"])
+        for each in (window["level"] >= level, expected)
+    )
+    return bool(explained - usual > (share - usual) / 2)
 
 
 def _missing_share(alarm: Alarm, cells: Array) -> float:

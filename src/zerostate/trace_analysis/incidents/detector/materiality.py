@@ -25,6 +25,9 @@ from zerostate.trace_analysis.reading.columns.spans import Array
 _MIN_LOGGED: Final = 10
 """The fewest additional records of an error. Anything less is a matter for the error groups."""
 
+_MIN_LOGGED_RATIO: Final = 2
+"""The rate of a known error drifts by less than this factor."""
+
 _MIN_TAILLESS_COUNT: Final = 50
 """A step with this many observations almost surely has one of the slowest tenth."""
 
@@ -147,17 +150,33 @@ def _is_new_record(alarm: Alarm) -> bool:
     """Return whether error log records are more frequent per second than in the baseline.
 
     Records per request would mislead, because sampling removes requests but not their log records.
+    Records that grow with the requests of one operation are usual too.
     """
     baseline, lengths_s = alarm.baseline, _lengths_s(alarm)
     counts = (
         alarm.abnormal["count"].sum(),
         baseline["count"][baseline["level"] > 0].sum(),
     )
-    added = counts[0] - counts[1] * lengths_s[0] / lengths_s[1]
+    growth = max(lengths_s[0] / lengths_s[1], _largest_growth(alarm, counts[1]))
+    expected = counts[1] * growth
     return bool(
-        added >= _MIN_LOGGED
-        and rate_evidence(counts, lengths_s) >= thresholds.MIN_RANGE_EVIDENCE
+        counts[0] >= max(expected + _MIN_LOGGED, expected * _MIN_LOGGED_RATIO)
+        and rate_evidence(counts, (growth, 1)) >= thresholds.MIN_RANGE_EVIDENCE
     )
+
+
+def _largest_growth(alarm: Alarm, records: int) -> float:
+    """Return the largest ratio of an operation's requests in the window to those in the baseline.
+
+    Only an operation with about a request for each of the baseline's `records` may have logged them.
+    """
+    now, before = (e[e["level"] == 0] for e in (alarm.window, alarm.baseline))
+    ratios = [0.0]
+    for code in np.intersect1d(now["series"], before["series"]).tolist():
+        own, usual = (e["weight"][e["series"] == code].sum() for e in (now, before))
+        if usual * _MIN_LOGGED_RATIO >= max(records, thresholds.MIN_BASELINE):
+            ratios.append(float(own / usual))
+    return max(ratios)
 
 
 def _is_lockout(alarm: Alarm) -> bool:

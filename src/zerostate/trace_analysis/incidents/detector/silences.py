@@ -11,6 +11,7 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
 
 from zerostate.trace_analysis.incidents.detector.batch import StepBatch
 from zerostate.trace_analysis.incidents.detector.progress import ended
@@ -134,10 +135,16 @@ def _runs_in_every_step(cells: Array, step_s: int) -> bool:
     if step_s > STEP_S or not has_flag(cells[-1:], Flag.IS_JOB).all():
         return False
     end_s = last_starts_s(cells).max() // step_s * step_s
-    minutes_s = np.arange(-thresholds.MIN_SERVICE_PRESENCE_S, 1, 60)
+    minutes_s = np.arange(-thresholds.BASELINE_STEPS * step_s, 1, 60)
     runs = totals(cells, end_s + minutes_s, "count")
-    is_frequent = runs.min() * _PERIOD_STEPS[0] * step_s >= 60  # noqa: PLR2004  # a minute
-    return bool(is_frequent and np.ptp(runs) <= max(1, _JOB_REGULARITY[1] * runs.min()))
+    # Any stretch of the baseline proves the rhythm, since a restart interrupts it.
+    stretches = sliding_window_view(runs, thresholds.MIN_SERVICE_PRESENCE_S // 60)
+    fewest = stretches.min(1)
+    tolerances = np.maximum(1, _JOB_REGULARITY[1] * fewest)
+    is_frequent = fewest * _PERIOD_STEPS[0] * step_s >= 60  # noqa: PLR2004  # a minute
+    is_regular = np.ptp(stretches, axis=1) <= tolerances
+    is_kept = np.abs(runs[-1] - fewest) <= tolerances
+    return bool((is_frequent & is_regular & is_kept).any())
 
 
 def _is_renamed_by_upgrade(track: Track, gap: Gap, batch: StepBatch) -> bool:

@@ -13,6 +13,7 @@ from kit.stack.temp_store import query_client
 from zerostate.cli.trace.messages import message_lines
 from zerostate.stack.api.native.trace import messages
 from zerostate.stack.otlp import SpanKind, decode_json
+from zerostate.trace_analysis.reading.schedules import QUEUE_WAIT_S
 
 
 def get(trace, *groups, path="messages"):
@@ -168,6 +169,30 @@ def test_wait_starts_when_the_message_is_due():
     spans = of_service("shop", delayed, processed(1, 2, "x", parent=1, start_ms=5020))
 
     assert times_ms(get(1, spans)) == [("orders", 20, 5021)]
+
+
+def test_wait_that_the_consumer_records_counts():
+    worker = processed(
+        1, 2, "x", parent=1, start_ms=5020, attributes=((QUEUE_WAIT_S, 2),)
+    )
+
+    body = get(1, of_service("shop", sent(1, 1, "orders"), worker))
+
+    assert times_ms(body) == [("orders", 2000, 5021)]
+
+
+def test_failed_step_of_a_batch_does_not_fail_all_its_messages():
+    spans = of_service(
+        "shop",
+        sent(1, 1, "orders"),
+        sent(2, 1, "orders"),
+        processed(3, 1, "orders", links=((1, 1), (2, 1)), start_ms=9, duration_ms=9),
+        processed(3, 2, "orders", POISON, parent=1, start_ms=10),
+    )
+
+    outcomes = list(map(deliveries, get(3, spans)["messages"]))
+
+    assert outcomes == [[("completed", "", 1)]] * 2
 
 
 def test_undelivered_message_has_no_times_and_failed_send_is_none():

@@ -20,6 +20,11 @@ def _arrivals(rng, rate, end_s):
         yield at_s
 
 
+def _two_rates(rng, before, after):
+    later_s = (900 + at_s for at_s in _arrivals(rng, after, 600))
+    return [*_arrivals(rng, before, 900), *later_s]
+
+
 def _causes(incidents):
     return [each["causes"][0]["name"] for each in incidents]
 
@@ -43,6 +48,40 @@ def test_steady_failures_are_no_incident(usual):
     assert spans.incidents(1_500) == []
 
 
+@pytest.mark.parametrize("rates", [(3, 3, 1, 4), (4, 1.5, 1.5, 1.5)])
+def test_failures_that_follow_the_mix_of_routes_are_no_incident(rates):
+    rng, spans = random.Random(1), Recording()
+    spans.serve("api GET /a", _two_rates(rng, *rates[:2]))
+    for at_s in _two_rates(rng, *rates[2:]):
+        spans.add("api GET /b", at_s, error="boom" if rng.random() < 0.35 else None)
+
+    assert spans.incidents(1_500) == []
+
+
+def test_errors_that_grow_with_the_requests_of_a_route_are_no_incident():
+    times_s = _two_rates(random.Random(1), 0.5, 2)
+    spans = Recording().serve("web GET /a", [n / 3 for n in range(4_500)])
+    spans.serve("web GET /b", times_s)
+
+    assert spans.incidents(1_500, logs=[records("old", map(int, times_s))]) == []
+
+
+def test_known_error_that_drifts_as_the_traffic_falls_is_no_incident():
+    rng = random.Random(1)
+    spans = Recording().serve("web GET", _two_rates(rng, 4, 1.5))
+    logs = [records("no budget", map(int, _two_rates(rng, 2, 2.6)))]
+
+    assert spans.incidents(1_500, logs=logs) == []
+
+
+def test_frequent_job_that_stops_soon_after_a_restart_is_reported():
+    times_s = [*range(0, 1_700, 5), *range(1_725, 1_900, 5)]
+    spans = Recording(_PRODUCTION).serve("api GET", range(0, 2_200, 2))
+    spans.serve("api settle", times_s, kind=SpanKind.INTERNAL)
+
+    assert _causes(spans.incidents(2_200)) == ["api"]
+
+
 def test_known_error_that_is_logged_five_times_as_often_is_an_incident():
     spans = Recording().serve("web GET", [n / 5 for n in range(4_500)])
     times_s = sorted([*range(0, 900, 5), *(n for n in range(700, 780) if n % 5)])
@@ -54,14 +93,32 @@ def test_known_error_that_is_logged_five_times_as_often_is_an_incident():
 
 @pytest.mark.parametrize(
     ("period_s", "first_s", "is_reported"),
-    [(2, 0, True), (5, 0, True), (15, 0, True), (5, 1_200, False)],
-    ids=["2 s", "5 s", "15 s", "batch"],
+    [(2, 0, True), (5, 0, True), (15, 0, True), (5, 1_200, False), (25, 1_200, True)],
+    ids=["2 s", "5 s", "15 s", "batch", "new job"],
 )
 def test_frequent_job_that_stops_is_reported(period_s, first_s, is_reported):
     spans = Recording(_PRODUCTION).serve("api GET", range(0, 2_200, 2))
     spans.serve("api settle", range(first_s, 1_900, period_s), kind=SpanKind.INTERNAL)
 
     assert _causes(spans.incidents(2_200)) == ["api"] * is_reported
+
+
+def test_job_without_a_rhythm_may_stop():
+    times_s = [at for at in range(0, 1_900, 2) if at % 6 == 0 or at // 120 % 2]
+    spans = Recording(_PRODUCTION).serve("api GET", range(0, 2_200, 2))
+    spans.serve("api settle", times_s, kind=SpanKind.INTERNAL)
+
+    assert spans.incidents(2_200) == []
+
+
+@pytest.mark.parametrize(("count", "is_reported"), [(10, False), (12, True)])
+def test_known_error_needs_ten_records_beyond_the_usual(count, is_reported):
+    spans = Recording().serve("web GET", [n / 5 for n in range(4_500)])
+    times_s = [*range(0, 600, 100), *range(700, 700 + count)]
+
+    incidents = spans.incidents(900, logs=[records("no budget", times_s)])
+
+    assert _causes(incidents) == ["web"] * is_reported
 
 
 def _shop(others, stop_s, end_s, *, rate=2):
