@@ -16,6 +16,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     MAX_IDLE_S,
     QUIET_S,
     SIGNS_S,
+    STEP_S,
 )
 from zerostate.units import NS_PER_S
 
@@ -47,7 +48,8 @@ class OtherTelemetry:
         self._sources, self._summariser = sources, summariser
         self._checked: dict[str, object] = {}
         self._signs_checked: dict[str, object] = {}
-        self._open: dict[str, Change] = {}
+        self._open: dict[str, tuple[Change, float]] = {}
+        """The open silences, and when each was first seen."""
         self._delays: dict[object, _Delay] = {}
 
     async def signs(self, change: Change, known: Signs, now_s: float) -> Signs:
@@ -113,14 +115,21 @@ class OtherTelemetry:
         self._delays = {
             k: e for k, e in self._delays.items() if e.seen_s > now_s - _MAX_PAUSE_S
         }
-        for key, change in self._open.items():
-            if (
-                key not in current
-                and (delay_s := now_s - change.start_s) <= _MAX_DELAY_S
-            ):
+        still_open = {key: each for key, each in current.items() if each.is_open}
+        starts_s = {each.track: each.start_s for each in still_open.values()}
+        for key, (change, seen_s) in self._open.items():
+            delay_s = now_s - change.start_s
+            filled_s = (
+                starts_s.get(change.track, now_s - change.wait_s) - change.start_s
+            )
+            # The parts of an import fill gaps too, but much faster than time passes.
+            is_live = filled_s <= 2 * (now_s - seen_s) + STEP_S
+            if key not in current and is_live and delay_s <= _MAX_DELAY_S:
                 earlier_s = self._delays.get(change.track, _Delay(0, 0)).length_s
                 self._delays[change.track] = _Delay(max(delay_s, earlier_s), now_s)
-        self._open = {key: each for key, each in current.items() if each.is_open}
+        self._open = {
+            key: self._open.get(key, (each, now_s)) for key, each in still_open.items()
+        }
         for checked in (self._checked, self._signs_checked):
             for key in checked.keys() - current.keys():
                 del checked[key]

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from kit.stack.incidents import watched
 from kit.stack.notifier import notifier
 from kit.stack.recording import JOBS, Recording, records
 from zerostate.stack.otlp import SpanKind
@@ -163,6 +164,24 @@ def test_no_other_traffic_hides_a_total_outage(sign, others):
     incidents = _shop({sign, *others}, 600, 780).incidents(780)
 
     assert "api" in {cause["name"] for each in incidents for cause in each["causes"]}
+
+
+@pytest.mark.parametrize(("pause_s", "causes"), [(1, ["api"]), (60, [])])
+def test_only_spans_that_arrive_late_at_their_own_pace_excuse_a_gap(pause_s, causes):
+    """The second part of the API's spans is of an import, or of an exporter that lags."""
+    api = Recording(_PRODUCTION).serve("api GET", [n / 2 for n in range(1_400)])
+    neighbour = Recording(_PRODUCTION)
+    for at_s in range(1_000):
+        neighbour.add("shop GET", at_s, trace=10**9 + at_s)
+
+    async def run():
+        async with watched(neighbour.batch(end_s=850), api.batch(end_s=640)) as stack:
+            await stack.body(850)
+            await stack.store.write(neighbour.batch(850, 850 + pause_s))
+            await stack.store.write(api.batch(640))
+            return await stack.body(850 + pause_s)
+
+    assert _causes(asyncio.run(run())["incidents"]) == causes
 
 
 def _topic(wait_s):
