@@ -115,17 +115,17 @@ def _distinct(episodes: Iterable[Episode]) -> list[Episode]:
 
 
 def _severe_first(episodes: Sequence[Episode]) -> list[Episode]:
-    """Move each minor episode behind a severe one of its subsystem that begins just after it.
+    """Move each minor episode behind a severe one of its kind that begins just after it.
 
     A minor episode can join an incident, but never be its first. `episodes` are sorted by start.
     """
-    severe_s = defaultdict[tuple[str, str], list[float]](list)
+    severe_s = defaultdict[tuple[str, str, Effect], list[float]](list)
     for each in episodes:
         if not each.is_minor:
-            severe_s[each.environment, each.subsystem].append(each.start_s)
+            severe_s[each.environment, each.subsystem, each.effect].append(each.start_s)
 
     def position(episode: Episode) -> tuple[float, bool]:
-        starts_s = severe_s[episode.environment, episode.subsystem]
+        starts_s = severe_s[episode.environment, episode.subsystem, episode.effect]
         at = bisect_left(starts_s, episode.start_s)
         limit_s = min(episode.start_s + AFTERMATH_S, episode.end_s)
         is_moved = at < len(starts_s) and starts_s[at] <= limit_s
