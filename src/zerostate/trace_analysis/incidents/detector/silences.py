@@ -41,6 +41,9 @@ _MIN_QUIET_MISSED: Final = 60
 _PERIOD_STEPS: Final = 2, 24.5
 """The periods of the jobs that a resolution watches. Several runs fit into its lookback."""
 
+FREQUENT_PERIOD_S: Final = _PERIOD_STEPS[0] * STEP_S
+"""A job with a shorter period is watched like a service, by the gaps between its runs."""
+
 _JOB_REGULARITY: Final = 3, 0.2
 _REQUEST_REGULARITY: Final = 5, 0.03
 """The intervals that make an operation periodic, and their largest relative deviation.
@@ -141,7 +144,7 @@ def _runs_in_every_step(cells: Array, step_s: int) -> bool:
     stretches = sliding_window_view(runs, thresholds.MIN_SERVICE_PRESENCE_S // 60)
     fewest = stretches.min(1)
     tolerances = np.maximum(1, _JOB_REGULARITY[1] * fewest)
-    is_frequent = fewest * _PERIOD_STEPS[0] * step_s >= 60  # noqa: PLR2004  # a minute
+    is_frequent = fewest * FREQUENT_PERIOD_S >= 60  # noqa: PLR2004  # a minute
     is_regular = np.ptp(stretches, axis=1) <= tolerances
     is_kept = np.abs(runs[-1] - fewest) <= tolerances
     return bool((is_frequent & is_regular & is_kept).any())

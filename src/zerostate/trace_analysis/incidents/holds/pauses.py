@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Hold
+from zerostate.trace_analysis.incidents.detector.silences import FREQUENT_PERIOD_S
 from zerostate.trace_analysis.incidents.holds.activity import LONG_S, Forecast, Interval
 from zerostate.trace_analysis.incidents.holds.context import (
     LULL_S,
@@ -18,7 +19,6 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     DAY_S,
     MIN_AFFECTED,
     MIN_SERVICE_PRESENCE_S,
-    STEP_S,
 )
 
 _RULE: Final = "usual_pause"
@@ -59,7 +59,9 @@ def judge(context: HoldContext) -> Iterator[BoundedHold]:
                 hold, stop=Stop.AMBIGUOUS if is_doubted else Stop.IN_PRODUCTION
             )
     # A job with a longer period is no batch.
-    is_frequent = not change.track.series.operation or change.usual_gap_s < 2 * STEP_S
+    is_frequent = (
+        not change.track.series.operation or change.usual_gap_s < FREQUENT_PERIOD_S
+    )
     if change.share == 1 and is_frequent and _may_have_finished(context):
         # Even in production, a service that goes on may finish a batch.
         stop = Stop.IN_PRODUCTION if change.track.series.operation else Stop.AMBIGUOUS
