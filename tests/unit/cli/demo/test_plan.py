@@ -1,6 +1,7 @@
 """Roles, peer configuration and port selection of the demo."""
 
 import json
+import os
 import socket
 from contextlib import contextmanager
 from dataclasses import astuple, replace
@@ -86,8 +87,12 @@ def taken_port():
 
 
 def free_ports():
-    # Choose them in one call, so that no port is returned twice.
-    return choose_ports(DemoPorts(otlp_http=0, otlp_grpc=0, ui=0, chain=0))
+    """Return ports below 32768, which the system gives to no other socket by itself.
+
+    Each test process has its own four.
+    """
+    first = 20_000 + 4 * (os.getpid() % 3_000)
+    return choose_ports(DemoPorts(*range(first, first + 4)))
 
 
 def test_free_ports_are_unchanged():
@@ -132,7 +137,7 @@ def test_replacement_ports_are_distinct():
 
 
 def test_chosen_ports_are_released():
-    chosen = choose_ports(DemoPorts(otlp_http=0, otlp_grpc=0, ui=0, chain=0))
+    chosen = free_ports()
 
     assert choose_ports(chosen) == chosen
 
