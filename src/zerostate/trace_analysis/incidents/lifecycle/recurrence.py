@@ -115,7 +115,7 @@ def _distinct(episodes: Iterable[Episode]) -> list[Episode]:
 
 
 def _severe_first(episodes: Sequence[Episode]) -> list[Episode]:
-    """Move each minor episode behind a severe one of its kind that begins just after it.
+    """Move each minor episode behind a severe one of its kind that starts just after it.
 
     A minor episode can join an incident, but never be its first. `episodes` are sorted by start.
     """
