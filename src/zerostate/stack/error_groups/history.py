@@ -48,7 +48,7 @@ _PAST_EFFORT: Final = 10
 
 _UPKEEP_INTERVAL_S: Final = 60
 
-_REVISION: Final = 9
+_REVISION: Final = 10
 """Raise it if the rules of grouping or the fields of `Failures` change."""
 
 _ID_REVISION: Final = 8

@@ -50,7 +50,7 @@ def judged_spans(sent: Sequence[StoredSpan]) -> list[StoredSpan]:
 
 def _with_retries(rows: list[StoredSpan], spans: Spans) -> list[StoredSpan]:
     """Mark the attempts that were repeated, unless a job has failed in the end."""
-    requests = RequestColumns(spans)
+    requests = RequestColumns(spans, across_traces=False)
     is_retry = requests.work == Work.RETRY
     is_final = requests.messages.is_worker & ~is_retry
     if (requests.outcome[is_final] == Outcome.FAILED).any():

@@ -73,6 +73,12 @@ class Attempts(NamedTuple):
     has_failed: Array
 
 
+def are_shared(values: Array) -> Array:
+    """Return a mask of the values other than 0 that occur more than once."""
+    ordered = np.sort(values[values != 0])
+    return np.asarray(find(ordered[1:][ordered[1:] == ordered[:-1]], values) >= 0)
+
+
 def next_attempts(attempts: Attempts) -> Array:
     """Return the index of the delivery that repeats each one, or -1.
 
@@ -81,11 +87,8 @@ def next_attempts(attempts: Attempts) -> Array:
     are then attempts only if each follows a failure.
     """
     following = np.full(len(attempts.senders), -1)
-    at = np.flatnonzero(attempts.senders | attempts.message_ids)
     # Most messages are delivered once, and need not be sorted by all keys.
-    mixed = attempts.senders[at] + attempts.message_ids[at]
-    ordered = np.sort(mixed)
-    at = at[find(ordered[1:][ordered[1:] == ordered[:-1]], mixed) >= 0]
+    at = np.flatnonzero(are_shared(attempts.senders + attempts.message_ids))
     keys = [each[at] for each in attempts[:3]]
     order = at[np.lexsort((attempts.starts_s[at], *keys))]
     earlier, later = order[:-1], order[1:]
@@ -344,8 +347,8 @@ class MessageColumns:
     def retried(self, *, across_traces: bool) -> Array:
         """Return a mask of the workers that are not the last attempt of their job.
 
-        A later attempt counts only within `MARGIN_S`, so that the result does not depend on the
-        time range that was read.
+        With `across_traces`, a later attempt counts only within `MARGIN_S`, so that the result
+        does not depend on the time range that was read. Without it, traces must be complete.
         """
         rows = self._rows
         if not self.is_worker.any():
@@ -370,6 +373,8 @@ class MessageColumns:
                 self._has_failed[at],
             )
         )
-        is_repeated = (following >= 0) & (starts_s[following] - ends_s <= MARGIN_S)
+        is_repeated = following >= 0
+        if across_traces:
+            is_repeated &= starts_s[following] - ends_s <= MARGIN_S
         repeated = np.bincount(at, is_repeated * counts, len(rows))
         return np.asarray(self.awaits_retry | (repeated == self.batch_sizes))

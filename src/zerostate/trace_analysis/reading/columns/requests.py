@@ -65,7 +65,7 @@ class RequestColumns:
     """
 
     def __init__(self, spans: Spans, *, across_traces: bool = True) -> None:
-        """Without `across_traces`, an attempt in another trace makes no job a retry."""
+        """Without `across_traces`, only an attempt in its own trace makes a job a retry, however late."""
         self._spans = spans
         self._index = np.arange(len(spans.rows))
         services = encode((each.service for each in spans.origins), {})
