@@ -32,8 +32,10 @@ class Analyses:
         self.evaluator.offers.extend([readings.share, self.errors.search.listing.offer])
         self.statements: Final = StoredStatements(self.evaluator, readings)
         self.findings: Final = StoredFindings(self.evaluator, readings)
-        self.requests: Final = StoredRequests(reader, self.evaluator, readings)
         self.queues: Final = StoredQueues(self.evaluator, readings)
+        self.requests: Final = StoredRequests(
+            reader, self.evaluator, readings, self.queues.repeated
+        )
         self.scheduler: Final = Scheduler(
             data,
             urgent=[self.evaluator, self.errors.history],

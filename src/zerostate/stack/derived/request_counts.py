@@ -67,6 +67,8 @@ class Inference(IntFlag):
     """Its name is the route of another span."""
     FORWARDED = 16
     """A proxy in the same environment counts it too."""
+    IMPLIED_CONSUMER = 32
+    """It processes messages, but was recorded as a client or server span."""
 
 
 class Key(NamedTuple):
@@ -421,6 +423,8 @@ def _inferences(requests: RequestColumns, at: Array, views: Array) -> Array:
         Inference.IMPLIED_FAILURE: is_implied[at] | (is_call & is_implied[parents]),
         Inference.BORROWED_NAME: spans.column("has_borrowed_name", bool)[at] & ~is_call,
         Inference.FORWARDED: requests.is_forwarded[at] & (own == callers) & ~is_call,
+        Inference.IMPLIED_CONSUMER: requests.messages.is_worker[at]
+        & (spans.column("recorded_kind")[at] != Kind.CONSUMER),
     }
     return np.asarray(sum(mask * int(flag) for flag, mask in masks.items()))
 

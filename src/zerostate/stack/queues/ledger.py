@@ -18,6 +18,12 @@ from zerostate.stack.derived.database import Database
 from zerostate.stack.derived.digest_table import SLOT_MINUTES, DigestTable
 from zerostate.trace_analysis.queues.counts import CELL, cells_of, merged
 from zerostate.trace_analysis.queues.events import EVENT, NO_EVENTS
+from zerostate.trace_analysis.queues.retries import (
+    ATTEMPT,
+    NO_ATTEMPTS,
+    in_steps,
+    repeated_requests,
+)
 from zerostate.trace_analysis.queues.settlement import Settlement
 from zerostate.trace_analysis.queues.subscriptions import Subscription
 from zerostate.trace_analysis.queues.table import Packed, Table
@@ -29,6 +35,9 @@ LENGTHS: Final = (144, MERGED_MINUTES // SLOT_MINUTES, 1)
 
 _END: Final = 2**62
 _MAX_REPAIR_S: Final = 1
+
+_UNMERGED_SLOTS: Final = 25
+"""Only unmerged digests can cut a minute. These cover three hours, and the retries of one more."""
 
 
 class _Remainder(NamedTuple):
@@ -80,6 +89,10 @@ class Ledger:
         self._steps = DigestTable(
             database, "backlogs", revision, _Step, _merge, lengths=LENGTHS
         )
+        self._retries = DigestTable(
+            database, "retries", revision, Packed, _merge_retries, lengths=LENGTHS
+        )
+        """The attempts that the deliveries of each slot have repeated, if there are any."""
         self._lock = threading.RLock()
         self._open: tuple[int, Table] = 0, NO_EVENTS
         """The checksum and the open events of the latest remainder that was used."""
@@ -88,6 +101,7 @@ class Ledger:
         """Remove what another revision has stored."""
         self._minutes.sequences()
         self._steps.sequences()
+        self._retries.sequences()
 
     def replace(self, events: Mapping[int, Table]) -> None:
         """Replace the events of some minutes of one slot."""
@@ -103,6 +117,7 @@ class Ledger:
                 self._minutes.store(changed, 0)
                 # If the slot has no events left, no step would notice the change.
                 self._steps.store(dict.fromkeys((slot, *self._next_slot(slot))), 0)
+                self._retries.store({slot: None}, 0)
 
     def _next_slot(self, slot: int) -> list[int]:
         """Return the first later slot that has events, if there is one."""
@@ -123,6 +138,7 @@ class Ledger:
                     missing.update(self._take_step(slot))
             if has_changed:
                 self._steps.merge_settled([end_slot, end_slot + 1])
+                self._retries.merge_settled([end_slot, end_slot + 1])
             return True
 
     def _take_step(self, slot: int) -> list[int]:
@@ -137,7 +153,10 @@ class Ledger:
             for later in self._next_slot(slot)
             if self._step(later).source != remainder.checksum
         ]
-        self._steps.store({**dict.fromkeys(invalid), slot: step}, 0)
+        repeated = repeated_requests(settlement.events, slot * SLOT_MINUTES * 60)
+        with self._database.transaction():
+            self._steps.store({**dict.fromkeys(invalid), slot: step}, 0)
+            self._retries.store({slot: repeated.pack() if repeated.lanes else None}, 0)
         self._open = remainder.checksum, events
         return invalid
 
@@ -180,6 +199,19 @@ class Ledger:
                     continue
                 settlement = self._settlement_of(slot, self._remainder_before(slot))
             yield settlement.closed(), settlement.events
+
+    def repeated(self, minutes: range, present: Present) -> Table:
+        """Return a table of `ATTEMPT` that includes the `repeated_requests` of some minutes."""
+        slots = range(minutes.start // SLOT_MINUTES, present.slot)
+        present_s = present.slot * SLOT_MINUTES * 60
+        with self._lock:
+            self._repair(present)
+            digests = self._retries.covering(slots, alone=slots[:_UNMERGED_SLOTS])
+            open_s = min(self._remainder_before(present.slot).first_s, present_s)
+            is_live = open_s < minutes.stop * 60
+            events = self._present_events(present)[0] if is_live else NO_EVENTS
+        parts = [Table.unpack(each, ATTEMPT) for each in digests]
+        return Table.join([*parts, repeated_requests(events, present_s)])
 
     def _repair(self, present: Present) -> None:
         """Take the steps that a round has invalidated since the view was prepared."""
@@ -258,6 +290,11 @@ def _remainder(events: Table, subscriptions: Sequence[Subscription]) -> _Remaind
     checksum = zlib.crc32(content.tobytes(), zlib.crc32(repr(subscriptions).encode()))
     first_s = float(rows["start_s"].min(initial=math.inf))
     return _Remainder(subscriptions, bitmaps, first_s, checksum + 1)
+
+
+def _merge_retries(digests: Sequence[Packed]) -> Packed:
+    parts = [Table.unpack(each, ATTEMPT) for each in digests]
+    return in_steps(Table.join([NO_ATTEMPTS, *parts]), 0, 60).pack()
 
 
 def _merge(steps: Sequence[_Step]) -> _Step:

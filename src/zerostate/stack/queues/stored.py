@@ -22,7 +22,7 @@ from zerostate.trace_analysis.queues.events import NO_EVENTS
 from zerostate.trace_analysis.queues.runs import NO_RUNS, RUN, latest
 from zerostate.trace_analysis.queues.table import Packed, Table
 
-_REVISION: Final = 3
+_REVISION: Final = 4
 """Raise it if the model of a message or the fields of a record change."""
 
 _RUN_HISTORY_MINUTES: Final = 35 * 1_440
@@ -48,11 +48,13 @@ class StoredQueues(MinuteCounters[_Minute, Packed]):
         self.ledger: Final = Ledger(self.data.database, _REVISION)
         self._is_settled = False
 
-    async def present(self, *, waits: bool) -> tuple[Present, bool]:
-        """Prepare `ledger` for a view. Return its present, and whether all spans have been read."""
+    async def present(
+        self, minutes: range = _ALL_MINUTES, *, waits: bool
+    ) -> tuple[Present, bool]:
+        """Prepare `ledger` for a view. Return its present, and whether `minutes` have been read."""
         until_s = self.data.now_s()
         is_current = self._updates(waits=waits)
-        recent = await self._recent(_ALL_MINUTES, None, waits=waits)
+        recent = await self._recent(minutes, None, waits=waits)
         if not is_current:
             until_s = self._evaluator.health.success_s
         slot = self._first_open_slot()
@@ -70,6 +72,15 @@ class StoredQueues(MinuteCounters[_Minute, Packed]):
         present, is_complete = await self.present(waits=waits)
         figures = await asyncio.to_thread(Figures, self.ledger, minutes, present)
         return figures, is_complete
+
+    async def repeated(self, minutes: range, *, waits: bool) -> tuple[Table, bool]:
+        """Return `Ledger.repeated`, and whether all spans that it needs have been read."""
+        present, is_complete = await self.present(
+            _ALL_MINUTES[minutes.start :], waits=waits
+        )
+        return await asyncio.to_thread(
+            self.ledger.repeated, minutes, present
+        ), is_complete
 
     async def runs(self, end_minute: int, *, waits: bool) -> tuple[Table, bool]:
         """Return the latest runs before a minute, and whether all spans have been read."""

@@ -14,6 +14,7 @@ from zerostate.stack.derived.request_counts import (
     View,
 )
 from zerostate.stack.otlp import SpanKind, StatusCode
+from zerostate.stack.requests.retries import with_retries
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics, Connection
 from zerostate.stack.store.aggregates.span_metrics import (
     Durations,
@@ -21,6 +22,7 @@ from zerostate.stack.store.aggregates.span_metrics import (
     OperationMetrics,
 )
 from zerostate.stack.store.model.service_identity import Service
+from zerostate.trace_analysis.queues.table import Table
 from zerostate.trace_analysis.reading.requests import Outcome, Work
 from zerostate.trace_analysis.reading.roles import is_health_check
 from zerostate.trace_analysis.reading.service_names import qualified_name
@@ -116,13 +118,23 @@ class RequestFigures:
         is_complete: Whether the traces of all past minutes have been read.
     """
 
-    def __init__(self, counts: RequestCounts, *, is_complete: bool) -> None:
+    def __init__(
+        self, counts: RequestCounts, attempts: Table, *, is_complete: bool
+    ) -> None:
+        """`attempts` is the result of `attempts_in`."""
         self.is_complete: Final = is_complete and not counts.missing_s
         self._rows = defaultdict[tuple[Service, Work], list[RequestMetrics]](list)
         self._calls = defaultdict[tuple[str, str, str], list[Histogram]](list)
         self._unserved = defaultdict[tuple[str, str, str], list[Histogram]](list)
         self._consumed = defaultdict[tuple[str, str, str], list[Histogram]](list)
-        for each in map(Histogram.with_factors, counts.histograms()):
+        self._repeated = defaultdict[tuple[str, str, str], list[float]](
+            lambda: [0] * len(Outcome)
+        )
+        for _, weight, code, _, outcome in attempts.rows.tolist():
+            lane = attempts.lanes[code]
+            self._repeated[lane.name, lane.service, lane.namespace][outcome] += weight
+        histograms = list(map(Histogram.with_factors, counts.histograms()))
+        for each in with_retries(histograms, attempts):
             key = each.key
             if key.views == View.CALL and key.kind == SpanKind.CLIENT:
                 self._unserved[key.service, key.namespace, key.name].append(each)
@@ -170,8 +182,9 @@ class RequestFigures:
     def _of_messages(self, edge: CallMetrics) -> tuple[Durations, Outcomes]:
         """Count the messages that a service takes from a queue, instead of its consumer spans."""
         spans = edge.client_durations
-        counted = self._consumed.get((edge.client, edge.server, edge.server_namespace))
-        if not counted:
+        ends = edge.client, edge.server, edge.server_namespace
+        counted, repeated = self._consumed.get(ends, []), self._repeated.get(ends)
+        if not (counted or repeated):
             return spans, Outcomes(edge.failed)
         total, failed = spans.weight, edge.failed
         for _, key, durations, _ in counted:
@@ -180,6 +193,9 @@ class RequestFigures:
             total += messages - span_count
             failed += messages * (key.outcome is Outcome.FAILED)
             failed -= span_count * key.has_error_status
+        if repeated:
+            total -= sum(repeated)
+            failed -= repeated[Outcome.FAILED]
         total = max(total, 0)
         is_estimate = not self.is_complete or any(e.key.is_estimate for e in counted)
         scaled = replace(

@@ -21,11 +21,13 @@ from zerostate.stack.derived.request_counts import Key, Packed, RequestCounts, V
 from zerostate.stack.derived.span_reader import Reading
 from zerostate.stack.requests.estimates import estimate
 from zerostate.stack.requests.figures import RequestFigures, key_in_view
+from zerostate.stack.requests.retries import Repeated, attempts_in, may_be_repeated
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.partial_minutes import cut_query
 from zerostate.stack.store.aggregates.span_metrics import MetricsQuery, OperationMetrics
+from zerostate.trace_analysis.queues.retries import NO_ATTEMPTS
 
-_REVISION: Final = 9
+_REVISION: Final = 10
 """Raise it if the model of a request or the fields of a key change."""
 
 _LENGTHS: Final = (144, 6, 1)
@@ -42,8 +44,15 @@ _MAX_UNMERGED_BYTES: Final = 10**6
 class StoredRequests(MinuteCounters[RequestCounts, Packed]):
     name = "requests"
 
-    def __init__(self, reader: Reader, evaluator: Consumer, readings: Readings) -> None:
+    def __init__(
+        self,
+        reader: Reader,
+        evaluator: Consumer,
+        readings: Readings,
+        repeated: Repeated,
+    ) -> None:
         super().__init__(evaluator, readings)
+        self._repeated = repeated
         self._metrics = reader.operation_metrics
         self._estimate = partial(estimate, rates=self.data.sources.rates)
 
@@ -56,19 +65,26 @@ class StoredRequests(MinuteCounters[RequestCounts, Packed]):
         """
         minutes = range(query.first_minute, query.last_minute + 1)
         select = cache(partial(key_in_view, query, view))
-        counts = None
+        counts, attempts = None, NO_ATTEMPTS
         is_complete = False
         with suppress(ZeroStateError), self.data.reporting_damage():
             recent = await self._recent(minutes, query.starts_ns, waits=waits)
             runs = self._inexact_runs(minutes, recent)
             counts = await self._counts(query, recent, runs, select)
-            is_complete = recent.is_complete
+            is_settled = True
+            if any(map(may_be_repeated, counts.keys)):
+                found, is_settled = await self._repeated(minutes, waits=waits)
+                step_s = _step_minutes(query) * 60
+                attempts = await asyncio.to_thread(attempts_in, query, found, step_s)
+            is_complete = recent.is_complete and is_settled
         if counts is None:
             spans = await self._metrics(query)
             counts = await asyncio.to_thread(
                 lambda: self._estimate(spans, RequestCounts()).with_keys(select)
             )
-        return await asyncio.to_thread(RequestFigures, counts, is_complete=is_complete)
+        return await asyncio.to_thread(
+            RequestFigures, counts, attempts, is_complete=is_complete
+        )
 
     def _inexact_runs(
         self, minutes: range, recent: Recent[RequestCounts]

@@ -11,7 +11,7 @@ from zerostate.trace_analysis.queues.table import Lane, Table
 from zerostate.trace_analysis.reading.columns.arrays import positions_in
 from zerostate.trace_analysis.reading.columns.requests import RequestColumns
 from zerostate.trace_analysis.reading.columns.spans import Array, Spans
-from zerostate.trace_analysis.reading.requests import Outcome
+from zerostate.trace_analysis.reading.requests import Outcome, Work
 from zerostate.trace_analysis.reading.shape import Shape
 from zerostate.trace_analysis.reading.tables.message_keys import GENERATED_NAMES
 
@@ -24,6 +24,7 @@ EVENT: Final = np.dtype(
         *((name, "<i2") for name in ("partition", "broker", "process")),
         *((name, "?") for name in ("is_send", "is_link", "is_certain", "has_queue")),
         *((name, "?") for name in ("has_failed", "is_retry", "is_dead_lettered")),
+        *(("is_request", "?"), ("outcome", "u1"), ("operation", "<u4")),
     ]
 )
 """A send or a delivery; see `MessageColumns`. Fields that `SPAN` also has are those of its span.
@@ -32,7 +33,8 @@ For a delivery, ``other`` is the key of its sender, and ``is_retry`` says that a
 to come. A send with ``is_retry`` is that attempt's message, and ``other`` is the key of the
 failed job. For any other send, it is the key of its wrapper. ``batch_size`` is the number of
 messages, and ``position`` is free for the keeper of the records. ``broker`` and ``process`` are
-hashes of a send's address and of a delivery's process.
+hashes of a send's address and of a delivery's process. ``is_request`` says that the histograms of
+requests count a delivery, under its ``outcome`` and the name whose `name_hash` is ``operation``.
 """
 
 BROKERS: Final = 2**15
@@ -78,13 +80,29 @@ def events_of(spans: Spans, requests: RequestColumns) -> Table:
     received["has_failed"] = (
         requests.outcome[messages.reporters[jobs]] == Outcome.FAILED
     )
+    received["is_request"] = requests.work[jobs] == Work.SERVED
+    received["outcome"] = requests.outcome[jobs]
+    operations = np.array([name_hash(e.name) for e in spans.shapes], np.uint32)
+    received["operation"] = operations[spans.rows["shape"][jobs]]
     # The id on the span of a batch is at best that of one of its messages.
     received["message_id"][messages.batch_sizes[jobs] > 1] = 0
     return events.where(~spans.column("network", bool)[at])
 
 
+def distinct(events: Table) -> Table:
+    """Sort events by time, and keep one of the copies that clock corrections may leave."""
+    rows = events.rows
+    identities = rows["key"] ^ (rows["other"] * np.uint64(0x9E3779B97F4A7C15))
+    at = np.unique(identities, return_index=True)[1]
+    return events.take(at[np.argsort(rows["start_s"][at], kind="stable")])
+
+
+def name_hash(name: str) -> int:
+    return zlib.crc32(name.encode())
+
+
 def _hashes(texts: Iterable[str]) -> Array:
-    return np.array([zlib.crc32(each.encode()) % BROKERS for each in texts], np.int16)
+    return np.array([name_hash(each) % BROKERS for each in texts], np.int16)
 
 
 def _queue_name(shape: Shape) -> str:

@@ -10,6 +10,7 @@ from typing import Final, final
 
 import numpy as np
 
+from zerostate.trace_analysis.queues.events import distinct
 from zerostate.trace_analysis.queues.jobs import Jobs
 from zerostate.trace_analysis.queues.long_jobs import with_long_jobs
 from zerostate.trace_analysis.queues.subscriptions import (
@@ -32,7 +33,7 @@ from zerostate.trace_analysis.reading.columns.backlogs import are_passed
 from zerostate.trace_analysis.reading.columns.spans import Array, find
 
 MAX_OPEN_EVENTS: Final = 500_000
-"""The events that are kept for later matches, at 80 bytes each. A send counts for each consumer."""
+"""The events that are kept for later matches, at 90 bytes each. A send counts for each consumer."""
 
 
 class State(IntEnum):
@@ -106,7 +107,7 @@ class Settlement:
         self, events: Table, subscriptions: Sequence[Subscription], until_s: float
     ) -> None:
         """`until_s` is the time up to which spans have arrived."""
-        self.events: Final = _distinct(events)
+        self.events: Final = distinct(events)
         tied = with_long_jobs(self.events)
         self._rows, self._until_s = tied.rows, until_s
         self._jobs = jobs = Jobs(tied, {each.lane for each in subscriptions})
@@ -325,11 +326,3 @@ class Settlement:
             order = np.lexsort((ranks, is_spare))
             is_open[order[sizes[order].cumsum() > MAX_OPEN_EVENTS]] = False
         return is_open
-
-
-def _distinct(events: Table) -> Table:
-    """Sort events by time, and keep one of the copies that clock corrections may leave."""
-    rows = events.rows
-    identities = rows["key"] ^ (rows["other"] * np.uint64(0x9E3779B97F4A7C15))
-    at = np.unique(identities, return_index=True)[1]
-    return events.take(at[np.argsort(rows["start_s"][at], kind="stable")])

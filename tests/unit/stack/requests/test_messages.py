@@ -55,9 +55,9 @@ def test_attempt_that_catches_the_error_and_sends_a_dead_letter_has_failed():
 
 
 @pytest.mark.parametrize(
-    ("repeated", "expected"), [(0, (4, 4)), (1, (5, 4)), (4, (4, 0))]
+    ("repeated", "expected"), [(0, (4, 4)), (1, (4, 3)), (4, (4, 0))]
 )
-def test_batch_is_a_retry_only_if_all_of_its_messages_come_again(repeated, expected):
+def test_batch_counts_only_the_messages_that_do_not_come_again(repeated, expected):
     spans = Messages()
     sent = [spans.send(at_s) for at_s in range(4)]
     spans.deliver(sent[0], 5, is_linked=True, links=map(link_to, sent), error="boom")
