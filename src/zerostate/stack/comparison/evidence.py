@@ -48,7 +48,6 @@ from zerostate.trace_analysis.incidents.reasons.context import (
     ReasonContext,
     SpanDetail,
 )
-from zerostate.trace_analysis.incidents.reasons.logs import is_new_action
 from zerostate.trace_analysis.incidents.reasons.sources import reasons_of
 from zerostate.trace_analysis.incidents.shared.thresholds import ONSET_S
 from zerostate.trace_analysis.reading.columns.spans import keys_of
@@ -72,8 +71,6 @@ from zerostate.units import NS_PER_S
 MAX_SERVICES: Final = 3
 """The services whose logs are compared."""
 
-_MAX_RECOUNTS: Final = 3
-"""The actions of a busy service for which the whole baseline is searched."""
 
 _MAX_METERED_S: Final = 6 * 3_600
 """Comparisons that span more time do not read metrics."""
@@ -218,26 +215,11 @@ class EvidenceReader:
         ]
         if places := places_of(context.origins):
             scopes.append(Scope.of_places(places))
-        return [
-            e
-            for scope in scopes
-            for e in await _recounted(self.logs, scope, periods, self._baselines)
-        ]
-
-
-async def _recounted(
-    logs: LogReader, scope: Scope, periods: Periods, cache: Baselines
-) -> list[LogPattern]:
-    """Compare the records, and search for the actions that other records may have hidden."""
-    changes, _ = await log_changes(logs, scope, periods, cache)
-    found = {each.key: each for each in changes}
-    doubtful = [each for each in changes if each.is_partial[1] and is_new_action(each)]
-    for action in doubtful[:_MAX_RECOUNTS]:
-        exact, _ = await log_changes(
-            logs, scope.with_words(action.words), periods, cache
-        )
-        found |= {each.key: each for each in exact if each.template == action.template}
-    return list(found.values())
+        found: list[LogPattern] = []
+        for scope in scopes:
+            changes, _ = await log_changes(self.logs, scope, periods, self._baselines)
+            found += changes
+        return found
 
 
 def _reading(name: str, curve: Curve) -> MetricReading:

@@ -67,9 +67,6 @@ class Scope(NamedTuple):
     accepts: Callable[[StoredLog], bool]
     variant: Hashable = None
 
-    def with_words(self, words: Sequence[str]) -> "Scope":
-        return self._replace(query=replace(self.query, words=tuple(words)))
-
     @classmethod
     def of_service(cls, name: str, environment: str) -> "Scope":
         def accepts(log: StoredLog) -> bool:

@@ -112,14 +112,13 @@ def slower_line(random):
     return _with_reasons(scenario, expect("reason", claim=claim, proof=proof))
 
 
-def reload_and_warnings(random):
+def new_warnings(random):
     """Most warnings are written by slow requests, and a few came earlier."""
     scenario, requests = _slowdown(random)
-    slow, reload_s = during(requests), 92.6
+    slow = during(requests)
     traces = {start_s(each): each.trace_id for each in slow[:33]}
     untraced_s, earlier_s = [105.5, 115.5, 125.5], [20, 60]
     logs = [
-        logged("configuration reloaded", [reload_s]),
         logged("queue is full", traces, traces=traces),
         logged("queue is full", untraced_s + earlier_s),
     ]
@@ -129,8 +128,7 @@ def reload_and_warnings(random):
         hits=len(traces),
         usual=len(earlier_s),
     )
-    onset = expect("at_onset", lead_s=start_s(slow[0]) - reload_s)
-    return _with_reasons(scenario, onset, records, logs=logs)
+    return _with_reasons(scenario, records, logs=logs)
 
 
 def logged_exceptions(random):
@@ -212,7 +210,7 @@ SCENARIOS = (
     large_carts,
     sampled_exceptions,
     slower_line,
-    reload_and_warnings,
+    new_warnings,
     logged_exceptions,
     saturated_cpu_and_memory,
     blocked_event_loop_and_threads,

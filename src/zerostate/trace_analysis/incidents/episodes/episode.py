@@ -19,7 +19,6 @@ from zerostate.trace_analysis.incidents.episodes.mechanisms import (
 )
 from zerostate.trace_analysis.incidents.grouping.affected import (
     Affected,
-    Fault,
     ImpactCounter,
     OperationImpact,
     path_to_entry,
@@ -28,16 +27,12 @@ from zerostate.trace_analysis.incidents.grouping.backlogs import delayed_message
 from zerostate.trace_analysis.incidents.grouping.consequences import (
     may_occupy_all_workers,
 )
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
-from zerostate.trace_analysis.incidents.grouping.groups import groups_of
-from zerostate.trace_analysis.incidents.grouping.last_attempts import last_attempts
+from zerostate.trace_analysis.incidents.grouping.fault import Fault
+from zerostate.trace_analysis.incidents.grouping.groups import faults_of
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact import network_faults
-from zerostate.trace_analysis.incidents.impact.interruptions import without_interrupted
 from zerostate.trace_analysis.incidents.impact.losses import (
-    Loss,
     per_request,
-    rare_routes,
 )
 from zerostate.trace_analysis.incidents.impact.sentences import describe
 from zerostate.trace_analysis.incidents.impact.symptoms import (
@@ -221,25 +216,15 @@ def explain_symptoms(
 
     The spans in `timeline` are complete up to `known_s`.
     """
-    groups = groups_of(timeline, found, meters)
-    explanations = [explain(timeline, group) for group in groups]
-    faults = [
-        _fault(timeline, group, each.main)
-        for group, each in zip(groups, explanations, strict=True)
-    ]
-    harmful = [
-        each for each, group in zip(faults, groups, strict=True) if not group.hold_rule
-    ]
-    counter = ImpactCounter(timeline, harmful)
+    faults = faults_of(timeline, found, meters)
+    counter = ImpactCounter(timeline, [each for each in faults if not each.hold_rule])
     pairs = []
-    for group, overall, fault in zip(groups, explanations, faults, strict=True):
-        final = last_attempts(timeline, group, counter.repeated_attempts)
-        explanation = explain(timeline, final) if final else overall
-        affected = counter.affected(fault)
-        if fault.main.series.signal is Signal.QUEUE:
-            affected = _with_messages(timeline, group, affected)
+    for fault in faults:
+        explanation, affected = explain(timeline, fault), counter.affected(fault)
+        if fault.main.symptom.series.signal is Signal.QUEUE:
+            affected = _with_messages(timeline, fault, affected)
         episode = replace(
-            _episode(timeline, group, explanation, fault, found),
+            _episode(timeline, fault, explanation, found),
             known_s=known_s,
             operations=tuple(affected.operations),
             requests=affected.requests,
@@ -251,18 +236,16 @@ def explain_symptoms(
         pairs.append(
             (
                 episode,
-                None
-                if group.hold_rule
-                else _case(timeline, final or group, meters, affected),
+                None if fault.hold_rule else _case(timeline, fault, meters, affected),
             )
         )
     return pairs
 
 
 def _case(
-    timeline: Timeline, group: FaultGroup, meters: Meters, affected: Affected
+    timeline: Timeline, fault: Fault, meters: Meters, affected: Affected
 ) -> ReasonContext:
-    suspect, own = group.main, group.symptoms
+    suspect, own = fault.main, fault.symptoms
     return ReasonContext(
         timeline=timeline,
         suspect=suspect,
@@ -270,36 +253,17 @@ def _case(
         ranges=ranges_of(own),
         meters=meters,
         failed_traces=affected.failed_traces,
-        backlog=[e for e in _symptoms_of(group) if e.series.signal is Signal.QUEUE],
+        backlog=[e for e in fault.all_symptoms if e.series.signal is Signal.QUEUE],
     )
 
 
-def _symptoms_of(group: FaultGroup) -> list[Symptom]:
-    return [each for member in group.with_explained() for each in member.symptoms]
-
-
-def _fault(timeline: Timeline, group: FaultGroup, main: Symptom) -> Fault:
-    own = _symptoms_of(group)
-    timed = _dating(timeline, own, main)
-    # A backlog builds up from nothing, whereas other delays may follow the usual noise.
-    first = timed if main.series.signal is Signal.QUEUE else Loss(timed).core.symptoms
-    start_s = min(float(each.starts_s.min()) for each in first)
-    end_s = max(each.end_s for each in timed)
-    if any(each.series.signal is Signal.QUEUE for each in timed):
-        end_s = min(end_s, timeline.end_s)
-    symptoms = [*own, *rare_routes(timeline, group.loss, main)]
-    return Fault(group.server, main, symptoms, start_s, end_s)
-
-
-def _with_messages(
-    timeline: Timeline, group: FaultGroup, affected: Affected
-) -> Affected:
+def _with_messages(timeline: Timeline, fault: Fault, affected: Affected) -> Affected:
     """Count the delayed messages of a backlog instead of requests, and the timeouts that it caused."""
-    weights = delayed_messages(timeline, group)["weight"]
+    weights = delayed_messages(timeline, fault)["weight"]
     # Only requests that waited can have failed for lack of a job's result.
     has_failures = any(
         each.effect in FAILURES and median(each.rows["request_time_s"]) >= STALL_S
-        for each in _symptoms_of(group)
+        for each in fault.all_symptoms
     )
     failed = affected.failed * has_failures
     return affected._replace(
@@ -313,16 +277,15 @@ def _with_messages(
 
 def _episode(
     timeline: Timeline,
-    group: FaultGroup,
-    explanation: Explanation,
     fault: Fault,
+    explanation: Explanation,
     found: Sequence[Symptom],
 ) -> Episode:
     """Describe a fault, without the counts of its requests."""
-    _, main, _, start_s, end_s = fault
-    own = _symptoms_of(group)
+    main, (start_s, end_s) = fault.main.symptom, fault.reported_s
+    own = fault.all_symptoms
     changes = [each.change for each in own if each.change]
-    timed = _dating(timeline, own, main)
+    timed = fault.dating
     change = (
         main.change
         or next(iter(changes), None)
@@ -334,17 +297,17 @@ def _episode(
     )
     shown = _illustrating_symptom(timeline, fault)
     return Episode(
-        hold_rule=group.hold_rule,
+        hold_rule=fault.hold_rule,
         is_minor=all(each.is_minor for each in own),
         failed_share=per_request(timeline, main, timed, is_failure=True),
         delay_s=per_request(timeline, main, timed, is_failure=False),
         environment=main.series.environment,
-        subsystem=group.server,
+        subsystem=fault.server,
         start_s=start_s,
         end_s=max(start_s, end_s),
         alarm_s=alarm_s,
         known_s=timeline.end_s,
-        changes=_followed(_lasting(own, main), found, start_s),
+        changes=_followed(fault.lasting, found, start_s),
         counted_changes=tuple(sorted({each.key for each in changes})),
         track=change.track,
         effect=main.effect,
@@ -358,7 +321,7 @@ def _episode(
         else "",
         time_s=main.usual_s + main.added_s,
         failing_s=min((e.start_s for e in timed if e.effect in FAILURES), default=0),
-        causes=_causes(timeline, group, explanation),
+        causes=_causes(timeline, fault, explanation),
         path=path_to_entry(timeline, main),
         abnormal=_abnormal_weights(own),
         example=Example.of(shown.rows),
@@ -379,31 +342,6 @@ def _healthy_example(
     ]
     healthy = healthy[healthy["request_time_s"] <= median(healthy["request_time_s"])]
     return Example.of(healthy[-20:]) if len(healthy) else None
-
-
-def _lasting(symptoms: Sequence[Symptom], main: Symptom) -> Sequence[Symptom]:
-    """Omit the slow requests around a backlog, which lasts exactly while messages wait."""
-    if main.series.signal is not Signal.QUEUE:
-        return symptoms
-    return [
-        e for e in symptoms if e.series.signal is Signal.QUEUE or e.effect not in DELAYS
-    ]
-
-
-def _dating(
-    timeline: Timeline, symptoms: Sequence[Symptom], main: Symptom
-) -> Sequence[Symptom]:
-    """Return the affected requests that give a fault its start and end, omitting minor side effects."""
-    if main.effect is Effect.SILENT:
-        return [main]
-    # A silence starts with its last request, which may be long before the fault.
-    timed = [e for e in _lasting(symptoms, main) if e.effect is not Effect.SILENT]
-    if main.is_minor:
-        return timed
-    harmful = [
-        e for e in timed if not e.is_minor and e.is_background <= main.is_background
-    ]
-    return without_interrupted(timeline, harmful, main)
 
 
 def _followed(
@@ -455,28 +393,26 @@ def kind_of(timeline: Timeline, name: str, series: Series) -> str:
     return "dependency" if is_dependency or name not in timeline.services else "service"
 
 
-def _shared_kind(group: FaultGroup) -> str:
+def _shared_kind(fault: Fault) -> str:
     """Return ``host`` or ``zone`` if a fault is blamed on one that several services share, or else ''."""
-    places = (each for each in group.suspects if each.value == each.server)
+    places = (each for each in fault.suspects if each.value == each.server)
     return next((str(each.mechanism) for each in places), "")
 
 
-def _causes(
-    timeline: Timeline, group: FaultGroup, explanation: Explanation
-) -> list[Cause]:
+def _causes(timeline: Timeline, fault: Fault, explanation: Explanation) -> list[Cause]:
     """Return the candidate causes of a fault, most likely first.
 
     The blamed service or dependency is followed by the callee or consumers at which the problem
     was observed, and then by those that suffered as a consequence.
     """
     causes: dict[str, Cause] = {}
-    for member in group.with_explained():
+    for member in fault.with_explained():
         main = member.main.symptom
         series, names = main.series, [member.name]
         if member.server != series.server and not lacks_callee(timeline, main):
             names.append(series.subsystem)
         if series.signal is Signal.QUEUE:
-            is_stopped = member is group and explanation.mechanism is Mechanism.STOPPED
+            is_stopped = member is fault and explanation.mechanism is Mechanism.STOPPED
             at = 0 if is_stopped else 1
             names[at:at] = consumers(timeline, main)
         evidence = describe_silence(main)
@@ -496,11 +432,11 @@ def _illustrating_symptom(timeline: Timeline, fault: Fault) -> Symptom:
     Checks detect most faults, because a faulty executor soon gets no more tasks. The few tasks
     that it lost may be too few to be detected.
     """
-    party, main, symptoms, start_s, end_s = fault
+    main, (start_s, end_s) = fault.main.symptom, fault.reported_s
     is_probe = main.series.operation in (*network_tasks.CHECKS, *network_tasks.HINTS)
     if not (is_probe and network_faults.is_of_network(timeline, main)):
         return main
-    of_tasks = {"operation": network_tasks.TASK, "server": party}
+    of_tasks = {"operation": network_tasks.TASK, "server": fault.server}
     calls = rows_of(timeline, main.series, start_s - BASELINE_S, end_s, **of_tasks)
     is_earlier = calls["start_s"] + calls["request_time_s"] < start_s - ONSET_S
     lost = calls[calls["failed"] & ~is_earlier]
@@ -508,7 +444,7 @@ def _illustrating_symptom(timeline: Timeline, fault: Fault) -> Symptom:
         return replace(main, rows=lost, baseline=calls[~calls["failed"] & is_earlier])
     harmed = (
         each
-        for each in symptoms
+        for each in fault.counted
         if each.series.operation == network_tasks.TASK
         and each.effect is not Effect.SILENT
     )

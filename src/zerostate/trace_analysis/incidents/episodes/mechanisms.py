@@ -10,15 +10,13 @@ from zerostate.trace_analysis.incidents.grouping.backlogs import (
     queues_of,
     workers_of,
 )
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
+from zerostate.trace_analysis.incidents.grouping.fault import Fault
 from zerostate.trace_analysis.incidents.grouping.waiting import (
-    concurrency_limit,
     higher_load,
     reasons_for_waits,
     rows_in_flight,
     rows_of,
 )
-from zerostate.trace_analysis.incidents.impact.interruptions import without_interrupted
 from zerostate.trace_analysis.incidents.impact.network_descriptions import (
     describe_fault,
 )
@@ -86,38 +84,38 @@ class Explanation(NamedTuple):
     evidence: Statement = ""
 
 
-def explain(timeline: Timeline, group: FaultGroup) -> Explanation:
-    main = group.main.symptom
+def explain(timeline: Timeline, fault: Fault) -> Explanation:
+    main = fault.main.symptom
     if is_of_network(timeline, main):
-        effects = [each for member in group.explained for each in member.symptoms]
+        effects = [each for member in fault.explained for each in member.symptoms]
         parts = describe_fault(
-            timeline, group.server, main, group.symptoms, effects, start_s=group.start_s
+            timeline, fault.server, main, fault.symptoms, effects, start_s=fault.start_s
         )
         return Explanation(main, *parts)
-    return _explain_service(timeline, group)
+    return _explain_service(timeline, fault)
 
 
-def _explain_service(timeline: Timeline, group: FaultGroup) -> Explanation:
-    main, server, mechanism, *_ = group.main
+def _explain_service(timeline: Timeline, fault: Fault) -> Explanation:
+    main, server, mechanism, *_ = fault.main
     if main.series.signal is Signal.QUEUE:
         describe_queue = (
             _stopped_workers if mechanism is Mechanism.STOPPED else _backlog
         )
-        return describe_queue(timeline, group, main)
+        return describe_queue(timeline, fault, main)
     if main.effect is Effect.SILENT:
-        return _silence(timeline, group, main)
+        return _silence(timeline, fault, main)
     if mechanism is Mechanism.POOL:
-        return _pool(timeline, group, main)
+        return _pool(timeline, fault, main)
     if mechanism:
-        return _of_mechanism(timeline, group, mechanism)
+        return _of_mechanism(timeline, fault, mechanism)
     if (
         main.effect is Effect.FAILING
         and main.is_unanswered
         and server == main.series.server
     ):
-        return _unanswered(timeline, main, group.name)
+        return _unanswered(timeline, main, fault.name)
     proven = (
-        dict(reasons_for_waits(timeline, group, main))
+        dict(reasons_for_waits(timeline, fault, main))
         if main.effect is Effect.SLOW
         else {}
     )
@@ -126,7 +124,7 @@ def _explain_service(timeline: Timeline, group: FaultGroup) -> Explanation:
     pressures = tuple(fact(each) for each in proven if each is not Mechanism.BLOCKED)
     return Explanation(
         main,
-        fact("broker") if server == BROKER else fact("resource", name=group.name),
+        fact("broker") if server == BROKER else fact("resource", name=fault.name),
         fact("state", state=state, pressures=pressures),
         fact("detail", symptom=describe(timeline.labels, main)),
         mechanism,
@@ -135,25 +133,25 @@ def _explain_service(timeline: Timeline, group: FaultGroup) -> Explanation:
 
 
 def _of_mechanism(
-    timeline: Timeline, group: FaultGroup, mechanism: Mechanism
+    timeline: Timeline, fault: Fault, mechanism: Mechanism
 ) -> Explanation:
     """Return the summary's parts for a fault whose mechanism, such as a deployment, is known."""
-    main, server, _, values, *_ = group.main
+    main, server, _, values, *_ = fault.main
     symptom, place = (
         describe(timeline.labels, main),
-        group.main.place if values else None,
+        fault.main.place if values else None,
     )
     subject = {
-        Mechanism.DEPLOYMENT: fact("release", name=group.name, versions=values),
+        Mechanism.DEPLOYMENT: fact("release", name=fault.name, versions=values),
         Mechanism.DELAYED_CALLER: fact("network", name=server),
         Mechanism.CACHE_MISSES: fact("resource", name=main.series.subsystem),
         Mechanism.NAME_RESOLUTION: fact("name_resolution"),
-    }.get(mechanism, fact("resource", name=group.name, part=place))
-    if group.main.value == server:
+    }.get(mechanism, fact("resource", name=fault.name, part=place))
+    if fault.main.value == server:
         subject = fact(
             "shared_place", kind=str(mechanism), count=len(values), name=server
         )
-        services = sorted({each.series.server for each in group.symptoms})
+        services = sorted({each.series.server for each in fault.symptoms})
         symptom = fact("affected_services", names=tuple(services))
     detail = fact(
         "detail", symptom=symptom, is_release=mechanism is Mechanism.DEPLOYMENT
@@ -164,8 +162,7 @@ def _of_mechanism(
 
 def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
     """Describe a callee that recorded no spans for failed calls: unreachable, unresponsive or hanging."""
-    [own] = without_interrupted(timeline, [main], main)
-    first_s, last_s = own.rows["start_s"][[0, -1]].tolist()
+    first_s, last_s = main.rows["start_s"][[0, -1]].tolist()
     served = timeline.served({main.series.server}, first_s - BASELINE_S, last_s)
     count = int(np.count_nonzero(served["start_s"] > first_s + IMMEDIATE_S))
     state, mechanism = "unreachable", Mechanism.STOPPED
@@ -198,7 +195,7 @@ def _unanswered(timeline: Timeline, main: Symptom, name: str) -> Explanation:
         else shorten(operation)
     )
     calls = timeline.during(main.code, first_s, last_s)
-    has_responses = len(own.rows) < NEARLY_ALL_SHARE * len(calls)
+    has_responses = len(main.rows) < NEARLY_ALL_SHARE * len(calls)
     is_partial = mechanism is Mechanism.STOPPED and has_responses
     return Explanation(
         main,
@@ -236,8 +233,8 @@ def describe_silence(main: Symptom, *, has_strays: bool = False) -> Fact:
     return fact("no_work" if is_worker else "no_requests", has_strays=has_strays)
 
 
-def _silence(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanation:
-    changes = [each.change for each in group.symptoms if each.change]
+def _silence(timeline: Timeline, fault: Fault, main: Symptom) -> Explanation:
+    changes = [each.change for each in fault.symptoms if each.change]
     strays = timeline.served({main.series.service}, main.start_s + 1, main.last_s - 1)
     strays = strays[~strays["is_background"]]
     if all(each.track.series.operation for each in changes):
@@ -257,13 +254,7 @@ def _silence(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanatio
             state = "almost without traffic"
         elif len(strays) >= MIN_AFFECTED:
             symptom, state = fact("only_probes"), "without traffic"
-    others = sorted(
-        e.server for e in group.with_explained()[1:] if e.loss.effect is Effect.SILENT
-    )
-    subject, detail = (
-        fact("resource", name=group.name),
-        fact("detail", symptom=symptom, stopped=tuple(others)),
-    )
+    subject, detail = fact("resource", name=fault.name), fact("detail", symptom=symptom)
     return Explanation(
         main, subject, state, detail, Mechanism.STOPPED, fact("by_silence")
     )
@@ -282,32 +273,30 @@ def _whole(rows: Array) -> Array:
     return by_start(rows)
 
 
-def _stopped_workers(
-    timeline: Timeline, group: FaultGroup, main: Symptom
-) -> Explanation:
-    *others, last = queues_of(group.loss)
+def _stopped_workers(timeline: Timeline, fault: Fault, main: Symptom) -> Explanation:
+    *others, last = queues_of(fault.loss)
     symptom = fact("nothing_consumed", name=last, others=tuple(others))
     return Explanation(
         main,
-        fact("resource", name=listed(workers_of(timeline, group.loss) or [last])),
+        fact("resource", name=listed(workers_of(timeline, fault.loss) or [last])),
         "stopped",
         fact("detail", symptom=symptom),
         Mechanism.STOPPED,
-        fact("by_no_consumer", resumed_s=longest_pause(timeline, group.loss).resumed_s),
+        fact("by_no_consumer", resumed_s=longest_pause(timeline, fault.loss).resumed_s),
     )
 
 
-def _backlog(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanation:
+def _backlog(timeline: Timeline, fault: Fault, main: Symptom) -> Explanation:
     """Describe messages that waited although workers were running."""
-    series, backlog = main.series, group.loss
-    start_s, end_s = group.start_s, group.end_s
-    late = delayed_messages(timeline, group)
+    series, backlog = main.series, fault.loss
+    start_s, end_s = fault.start_s, fault.end_s
+    late = delayed_messages(timeline, fault)
     time_s = max(late["time_s"].max(initial=0), backlog.rows["time_s"].max())
-    if group.main.mechanism is Mechanism.INSTANCE:
-        place = group.main.place
+    if fault.main.mechanism is Mechanism.INSTANCE:
+        place = fault.main.place
         return Explanation(
             main,
-            fact("resource", name=group.name, part=place),
+            fact("resource", name=fault.name, part=place),
             "stuck",
             fact("detail", symptom=fact("kept_messages", time_s=time_s)),
             Mechanism.INSTANCE,
@@ -322,17 +311,12 @@ def _backlog(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanatio
     proven = [
         *([stop] if pause.is_proven else []),
         *higher_load(sent, start_s, peak_s, "messages"),
-        *(
-            e
-            for name in names
-            for e in concurrency_limit(timeline, series, name, start_s, end_s)
-        ),
     ]
     subject = fact("queue", name=series.subsystem)
     symptom = fact("backlog", time_s=time_s, consumers=tuple(names))
-    if group.server in names:
+    if fault.server in names:
         queues = tuple(queues_of(backlog))
-        subject = fact("resource", name=group.server)
+        subject = fact("resource", name=fault.server)
         symptom = fact(
             "workers_backlog", time_s=time_s, queues=queues, count=len(queues)
         )
@@ -346,9 +330,9 @@ def _backlog(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanatio
     )
 
 
-def _pool(timeline: Timeline, group: FaultGroup, main: Symptom) -> Explanation:
+def _pool(timeline: Timeline, fault: Fault, main: Symptom) -> Explanation:
     """Describe an exhausted connection pool, and name the operation that held the connections."""
-    series, start_s, end_s = main.series, group.start_s, group.end_s
+    series, start_s, end_s = main.series, fault.start_s, fault.end_s
     rows = rows_of(
         timeline,
         series,

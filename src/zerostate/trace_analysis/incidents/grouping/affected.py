@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.traffic import is_probe
-from zerostate.trace_analysis.incidents.impact.interruptions import is_interrupted_at
+from zerostate.trace_analysis.incidents.grouping.fault import Fault
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
@@ -17,6 +17,7 @@ from zerostate.trace_analysis.incidents.measure.user_requests import UserRequest
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     EXPORT_DELAY_S,
+    IMMEDIATE_S,
     MIN_AFFECTED,
     ONSET_S,
     STEP_S,
@@ -62,23 +63,6 @@ class OperationImpact(NamedTuple):
     @property
     def series_operation(self) -> str:
         return self.proxy_operation or self.operation
-
-
-class Fault(NamedTuple):
-    """The slow or failed requests that have one cause, with the blamed subsystem and the time range."""
-
-    subsystem: str
-    main: Symptom
-    symptoms: Sequence[Symptom]
-    start_s: float
-    end_s: float
-
-    def is_during(self, rows: Array) -> Array:
-        """Return a mask of the rows that start during the fault, with a margin of `STEP_S`."""
-        starts_s = rows["start_s"]
-        return np.asarray(
-            (starts_s >= self.start_s - STEP_S) & (starts_s <= self.end_s + STEP_S)
-        )
 
 
 class Affected(NamedTuple):
@@ -127,6 +111,7 @@ class ImpactCounter:
         """Count the requests that a fault affected. It need not be one of the constructor's `faults`."""
         users = self._users
         rows = self._rows
+        start_s, end_s = fault.reported_s
         is_own = np.isin(
             self._owners, [n for n, e in enumerate(self._faults) if e is fault]
         )
@@ -137,14 +122,12 @@ class ImpactCounter:
         is_affected = users.with_callers(users.find(keys))
         is_affected |= users.with_callers(self._bypassing(fault, is_affected))
         # Another episode of the same subsystem, and so of the same incident, counts these.
-        siblings = [
-            n for n, e in enumerate(self._faults) if e.subsystem == fault.subsystem
-        ]
+        siblings = [n for n, e in enumerate(self._faults) if e.server == fault.server]
         is_affected &= (is_own | ~np.isin(self._owners, siblings))[users.entries]
         is_affected &= ~(users.is_uncertain & self._is_new)[users.entries]
         is_uncertain = (is_affected & (users.is_uncertain | users.is_ambiguous)).any()
         is_affected &= ~rows["is_background"]
-        if all(each.is_minor for each in fault.symptoms):
+        if all(each.is_minor for each in fault.counted):
             # A mild delay makes nothing fail.
             is_affected &= ~rows["request_failed"]
         is_user = users.is_entry
@@ -155,8 +138,8 @@ class ImpactCounter:
         starts_s = rows["start_s"]
         is_dating = is_counted.copy()
         is_dating[entries[self._is_interrupted(fault)]] = False
-        first_s = starts_s[is_dating].min(initial=fault.start_s)
-        is_during = is_affected | ((starts_s >= first_s) & (starts_s <= fault.end_s))
+        first_s = starts_s[is_dating].min(initial=start_s)
+        is_during = is_affected | ((starts_s >= first_s) & (starts_s <= end_s))
         is_beside = self._in_services_of(is_counted) & is_during
         if users.is_job[is_counted].all():
             # Their number does not depend on whether their senders waited.
@@ -177,10 +160,6 @@ class ImpactCounter:
             failed_jobs=self._weight(is_counted & has_failed & users.is_job),
         )
 
-    @property
-    def repeated_attempts(self) -> Array:
-        return self._users.repeated
-
     def _weight(self, is_counted: Array) -> float:
         return float(self._weights[is_counted].sum())
 
@@ -188,13 +167,13 @@ class ImpactCounter:
         """Return the keys of the requests that a fault slowed or failed, or whose message it delayed."""
         receipts = self._timeline.rows.take(self._timeline.of_signal(Signal.RECEIPT))
         keys, messages = list[Array](), [receipts["span"][:0]]
-        for each in fault.symptoms:
+        for each in fault.counted:
             if each.series.signal is Signal.QUEUE:
                 messages.append(each.rows["span"])
             elif (
                 each.effect is Effect.SLOW
                 and each.series.signal is Signal.OWN
-                and each.series.server != fault.subsystem
+                and each.series.server != fault.server
             ):
                 # The time of a failed attempt without a client span looks like own work.
                 keys.append(
@@ -206,9 +185,9 @@ class ImpactCounter:
         keys.append(receipts["request"][is_delayed])
         # A call that a retry has repaired is no symptom, but its request did suffer.
         calls = self._timeline.rows[self._timeline.rows["has_error"]]
-        failing = [e.code for e in fault.symptoms if e.effect is Effect.FAILING]
+        failing = [e.code for e in fault.counted if e.effect is Effect.FAILING]
         is_repaired = ~calls["request_failed"] & np.isin(calls["series"], failing)
-        is_repaired &= fault.is_during(calls)
+        is_repaired &= _is_during(calls, fault)
         return np.concatenate([*keys, calls["request"][is_repaired]])
 
     def _hit_by_others(self, fault: Fault) -> Array:
@@ -216,7 +195,7 @@ class ImpactCounter:
         keys = [
             each.rows["request"]
             for other in self._faults
-            for each in other.symptoms
+            for each in other.counted
             if other is not fault and each.effect is Effect.FAILING
         ]
         requests = self._rows["request"]
@@ -232,15 +211,16 @@ class ImpactCounter:
         rows = self._rows
         failing = [
             e
-            for e in fault.symptoms
-            if e.effect is Effect.FAILING and e.series.server == fault.subsystem
+            for e in fault.counted
+            if e.effect is Effect.FAILING and e.series.server == fault.server
         ]
         calls = self._timeline.rows
         keys = calls["request"][self._at_servers(calls, failing)]
         has_called = self._users.with_callers(self._users.find(keys))
         is_answered = ~(rows["request_failed"] | rows["request_rejected"])
         has_omitted = is_answered & ~has_called
-        is_earlier = rows["start_s"] < fault.start_s
+        start_s, _ = fault.reported_s
+        is_earlier = rows["start_s"] < start_s
         omitted = np.bincount(rows["series"], has_omitted & is_earlier)
         earlier = np.bincount(rows["series"], is_earlier)
         with_fallback = np.setdiff1d(
@@ -250,7 +230,7 @@ class ImpactCounter:
         return np.flatnonzero(
             has_omitted
             & ~self._is_new
-            & fault.is_during(rows)
+            & _is_during(rows, fault)
             & np.isin(rows["series"], with_fallback)
         )
 
@@ -258,7 +238,7 @@ class ImpactCounter:
         """Return the user requests whose failure originated in a call or code known to be faulty."""
         entries, origins = self._users.failures
         is_own = np.zeros(len(entries), bool)
-        for each in fault.symptoms:
+        for each in fault.counted:
             if each.effect in FAILURES:
                 is_same = np.isin(origins["request"], each.rows["request"])
                 is_own |= is_same & (origins["series"] == each.code)
@@ -272,7 +252,7 @@ class ImpactCounter:
         """
         users = self._users
         entries, origins = users.failures
-        failing = [each for each in fault.symptoms if each.effect is Effect.FAILING]
+        failing = [each for each in fault.counted if each.effect is Effect.FAILING]
         if not failing:
             return entries[:0]
         keys = np.concatenate([each.rows["request"] for each in failing])
@@ -286,15 +266,18 @@ class ImpactCounter:
         ) | self._at_servers(origins, failing)
         # For the series of its symptoms, detection has decided when the fault ends.
         is_followed = np.isin(origins["series"], [each.code for each in failing])
-        is_near &= ~is_followed | (origins["start_s"] <= fault.end_s)
-        is_during = fault.is_during(origins) | self._is_interrupted(fault)
+        _, end_s = fault.reported_s
+        is_near &= ~is_followed | (origins["start_s"] <= end_s)
+        is_during = _is_during(origins, fault) | self._is_interrupted(fault)
         return np.asarray(entries[is_near & is_during & ~self._is_older(fault)])
 
     def _is_interrupted(self, fault: Fault) -> Array:
         """Return a mask of the failed user requests whose call ended when its server failed."""
         _, origins = self._users.failures
-        failing = [each for each in fault.symptoms if each.effect is Effect.FAILING]
-        has_ended = is_interrupted_at(origins, fault.start_s)
+        failing = [each for each in fault.counted if each.effect is Effect.FAILING]
+        start_s, _ = fault.reported_s
+        lead_s = start_s - origins["start_s"]
+        has_ended = (lead_s > 0) & (np.abs(origins["step_s"] - lead_s) <= IMMEDIATE_S)
         return np.asarray(has_ended & self._at_servers(origins, failing))
 
     def _at_servers(self, rows: Array, symptoms: Sequence[Symptom]) -> Array:
@@ -307,9 +290,10 @@ class ImpactCounter:
     def _is_older(self, fault: Fault) -> Array:
         """Return a mask of the failed user requests whose source of failure predates the fault."""
         _, origins = self._users.failures
-        lead_s = fault.start_s - origins["start_s"]
+        start_s, end_s = fault.reported_s
+        lead_s = start_s - origins["start_s"]
         is_before = (lead_s > ONSET_S) & (
-            lead_s <= ONSET_S + max(AFTERMATH_S, fault.end_s - fault.start_s)
+            lead_s <= ONSET_S + max(AFTERMATH_S, end_s - start_s)
         )
         is_before &= ~self._is_interrupted(fault)
         return np.isin(origins["series"], origins["series"][is_before])
@@ -319,24 +303,24 @@ class ImpactCounter:
         users = self._users
         entries, origins = users.failures
         is_foreign = self._owners >= 0
-        if fault.main.series.signal is not Signal.REQUEST:
+        if fault.main.symptom.series.signal is not Signal.REQUEST:
             is_foreign[entries] |= self._is_older(fault) & ~self._at_servers(
-                origins, fault.symptoms
+                origins, fault.counted
             )
         is_foreign &= ~is_own
         is_spared = users.with_callers(
             users.find(origins["request"][is_foreign[entries]])
         )
         has_failed = self._rows["request_failed"] & ~is_spared
-        if any(each.effect is Effect.REJECTING for each in fault.symptoms):
+        if any(each.effect is Effect.REJECTING for each in fault.counted):
             has_failed |= self._rows["request_rejected"]
         has_failed &= is_affected
         failed = self._weight(has_failed & users.is_entry)
         are_its_own = (
-            any(each.effect in FAILURES for each in fault.symptoms)
+            any(each.effect in FAILURES for each in fault.counted)
             or (
                 failed >= MIN_AFFECTED
-                and not fault.main.baseline["request_failed"].any()
+                and not fault.main.symptom.baseline["request_failed"].any()
             )
             or failed
             >= self._weight(is_affected & users.is_entry) * _BACKGROUND_FAILURE_RATIO
@@ -384,6 +368,12 @@ class ImpactCounter:
                 )
             )
         return sorted(operations, key=lambda each: (-each.failed, -each.affected, each))
+
+
+def _is_during(rows: Array, fault: Fault) -> Array:
+    """Return a mask of the rows that start during a fault, with a margin of `STEP_S`."""
+    (start_s, end_s), starts_s = fault.reported_s, rows["start_s"]
+    return np.asarray((starts_s >= start_s - STEP_S) & (starts_s <= end_s + STEP_S))
 
 
 def path_to_entry(timeline: Timeline, main: Symptom) -> list[tuple[str, str]]:

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
+from zerostate.trace_analysis.incidents.grouping.fault import Fault
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import consumers, lacks_callee
@@ -68,7 +68,7 @@ class Occupation(NamedTuple):
 
 @dataclass
 class _Backlog:
-    groups: list[FaultGroup] = field(default_factory=list)
+    faults: list[Fault] = field(default_factory=list)
     workers: set[str] = field(default_factory=set)
     end_s: float = 0
 
@@ -92,36 +92,36 @@ def _jobs(timeline: Timeline, backlog: Loss) -> Array:
     return by_start(rows[np.unique(rows["request"], return_index=True)[1]])
 
 
-def join_backlogs(timeline: Timeline, groups: Sequence[FaultGroup]) -> list[FaultGroup]:
+def join_backlogs(timeline: Timeline, faults: Sequence[Fault]) -> list[Fault]:
     """Merge the backlogs that the same workers have in several queues at once."""
     backlogs: list[_Backlog] = []
-    for new in sorted((e for e in groups if e.is_backlog), key=lambda e: e.start_s):
+    for new in sorted((e for e in faults if e.is_backlog), key=lambda e: e.start_s):
         workers = set(workers_of(timeline, new.loss))
         for known in backlogs:
             if _share_workers(new, workers, known.workers, known.end_s):
                 break
         else:
             backlogs.append(known := _Backlog())
-        known.groups.append(new)
+        known.faults.append(new)
         known.workers |= workers
         known.end_s = max(known.end_s, new.end_s)
-    joined = (FaultGroup.join(each.groups) for each in backlogs)
-    return [*(each for each in groups if not each.is_backlog), *joined]
+    joined = (Fault.join(each.faults) for each in backlogs)
+    return [*(each for each in faults if not each.is_backlog), *joined]
 
 
 @rule
 def _share_workers(
-    new: FaultGroup, workers: set[str], others: set[str], end_s: float
+    new: Fault, workers: set[str], others: set[str], end_s: float
 ) -> bool:
     """Return whether a backlog begins before that of `others` ends, and waits for one of them."""
     return new.start_s <= end_s and not workers.isdisjoint(others)
 
 
-def with_blamed_workers(timeline: Timeline, group: FaultGroup) -> FaultGroup:
+def with_blamed_workers(timeline: Timeline, fault: Fault) -> Fault:
     """Blame a backlog on its workers, unless it is an ordinary one of a single queue."""
-    if not group.is_backlog:
-        return group
-    backlog, mechanism, proof = group.loss, None, None
+    if not fault.is_backlog:
+        return fault
+    backlog, mechanism, proof = fault.loss, None, None
     if _has_stopped(timeline, backlog):
         mechanism = Mechanism.STOPPED
     elif proof := _stuck_instances(timeline, backlog):
@@ -137,9 +137,9 @@ def with_blamed_workers(timeline: Timeline, group: FaultGroup) -> FaultGroup:
     values = proof.values if proof else ()
     suspects = [
         each._replace(server=server, mechanism=mechanism, values=values, proof=proof)
-        for each in group.suspects
+        for each in fault.suspects
     ]
-    return replace(group, suspects=suspects)
+    return replace(fault, suspects=suspects)
 
 
 def longest_pause(timeline: Timeline, backlog: Loss) -> Pause:
@@ -228,12 +228,12 @@ def occupation(timeline: Timeline, backlog: Loss) -> Occupation | None:
     return Occupation(code, count, share, usual, bool(jobs["weight"].max() > 1))
 
 
-def delayed_messages(timeline: Timeline, group: FaultGroup) -> Array:
+def delayed_messages(timeline: Timeline, fault: Fault) -> Array:
     """Return the messages that waited during a backlog, also in its workers' rarely used queues."""
-    backlog, parts = group.loss, [timeline.rows[:0]]
-    queues = {each.series.server for each in group.symptoms}
+    backlog, parts = fault.loss, [timeline.rows[:0]]
+    queues = {each.series.server for each in fault.symptoms}
     is_blamed = np.array(
-        [*(e.service == group.server for e in timeline.origins), False]
+        [*(e.service == fault.server for e in timeline.origins), False]
     )
     for code, series in enumerate(timeline.series):
         if series.signal is not Signal.QUEUE:

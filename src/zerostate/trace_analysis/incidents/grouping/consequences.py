@@ -6,8 +6,8 @@ from collections.abc import Sequence
 import numpy as np
 
 from zerostate.trace_analysis.incidents.grouping.backlogs import workers_of
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
-from zerostate.trace_analysis.incidents.impact.losses import Loss, is_similar
+from zerostate.trace_analysis.incidents.grouping.fault import Fault
+from zerostate.trace_analysis.incidents.impact.losses import is_similar
 from zerostate.trace_analysis.incidents.impact.network_faults import (
     is_of_network,
     is_stall,
@@ -33,152 +33,86 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 )
 
 
-def attach_consequences(
-    timeline: Timeline, groups: Sequence[FaultGroup]
-) -> list[FaultGroup]:
-    """Nest each group of affected requests under the one that caused it, and return the root causes."""
-    groups = [part for each in groups for part in _divided(timeline, each, groups)]
+def attach_consequences(timeline: Timeline, faults: Sequence[Fault]) -> list[Fault]:
+    """Nest each fault under the one that caused it, and return the root causes."""
     callers = defaultdict(set)
     for series in timeline.series:
         if series.signal is Signal.TRANSIT:
             callers[series.subsystem].add(series.service)
 
-    def waiting_for(group: FaultGroup) -> set[str]:
-        services = [each.series.service for each in group.symptoms] + [group.server]
+    def waiting_for(fault: Fault) -> set[str]:
+        services = [each.series.service for each in fault.symptoms] + [fault.server]
         for service in services:
             services += callers[service].difference(services)
         return set(services)
 
-    waiting = {id(group): waiting_for(group) for group in groups}
-    spans_s = {id(group): (group.start_s, group.end_s) for group in groups}
+    waiting = {fault: waiting_for(fault) for fault in faults}
+    spans_s = {fault: (fault.start_s, fault.end_s) for fault in faults}
 
-    def is_consequence(cause: FaultGroup, group: FaultGroup) -> bool:
-        start_s, end_s = spans_s[id(cause)]
-        if group.start_s > end_s + ONSET_S / 2 or any(
-            cause is each for each in group.with_explained()
+    def is_consequence(cause: Fault, fault: Fault) -> bool:
+        start_s, end_s = spans_s[cause]
+        if (
+            cause.server == fault.server
+            or fault.start_s > end_s + ONSET_S / 2
+            or cause in fault.with_explained()
         ):
             return False
-        is_later = group.start_s >= start_s - ONSET_S - _uncertainty_s(group)
-        return not _unrelated_routes(timeline, cause, group) and (
-            (is_later and _explains(timeline, cause, group, waiting[id(cause)]))
-            or (cause.is_backlog and _accompanies_backlog(timeline, cause, group))
-        )
+        is_later = fault.start_s >= start_s - ONSET_S - _uncertainty_s(fault)
+        if is_later and _explains(timeline, cause, fault, waiting[cause]):
+            return True
+        return cause.is_backlog and _accompanies_backlog(timeline, cause, fault)
 
     tops = []
-    for group in sorted(groups, key=lambda each: -each.start_s):
-        causes = [cause for cause in groups if is_consequence(cause, group)]
+    for fault in sorted(faults, key=lambda each: -each.start_s):
+        causes = [cause for cause in faults if is_consequence(cause, fault)]
         if causes:
-            min(causes, key=lambda c: abs(c.start_s - group.start_s)).explained.append(
-                group
+            min(causes, key=lambda c: abs(c.start_s - fault.start_s)).explained.append(
+                fault
             )
         else:
-            tops.append(group)
+            tops.append(fault)
     return tops
 
 
-def _divided(
-    timeline: Timeline, group: FaultGroup, others: Sequence[FaultGroup]
-) -> list[FaultGroup]:
-    """Separate a sender's routes that no backlog explains from those that wait for jobs."""
-    codes = {
-        code
-        for other in others
-        if abs(group.start_s - other.start_s) <= AFTERMATH_S
-        and any(each.series.service == group.server for each in other.symptoms)
-        for code in _unrelated_routes(timeline, other, group)
-    }
-    apart = [e for e in group.suspects if timeline.own(e.symptom.code) in codes]
-    rest = [e for e in group.suspects if timeline.own(e.symptom.code) not in codes]
-    if not (apart and rest):
-        return [group]
-    return [FaultGroup(each, group.periods) for each in (apart, rest)]
-
-
-def _unrelated_routes(
-    timeline: Timeline, backlog: FaultGroup, group: FaultGroup
-) -> set[int]:
-    """Return the operations in `group` that stall during a backlog, but not because of it."""
-    if not backlog.is_backlog or group.is_backlog or not group.loss.is_delay:
-        return set()
-    workers, routes = workers_of(timeline, backlog.loss), defaultdict(list)
-    for each in group.symptoms:
-        # Requests that wait for jobs may use up the threads and connections of any route.
-        is_queueing = each.series.signal in (Signal.TRANSIT, Signal.CONNECTION)
-        if not (is_queueing or each.series.service in workers):
-            routes[timeline.own(each.code)].append(each)
-    return {
-        code
-        for code, own in routes.items()
-        if _stalls_by_itself(timeline, backlog, Loss(own))
-    }
-
-
-@rule
-def _stalls_by_itself(timeline: Timeline, backlog: FaultGroup, route: Loss) -> bool:
-    """Return whether a route stalls, although it neither sends messages nor polls for results.
-
-    One that polls is slow as soon as messages wait.
-    """
-    if route.delay_s < STALL_S or len(route.rows) < MIN_AFFECTED:
-        return False
-    senders = timeline.rows["request"][timeline.of_signal(Signal.QUEUE)]
-    has_sent = np.isin(route.rows["request"], senders)
-    return bool(has_sent.mean() < CERTAIN_SHARE) and route.begins_after(
-        timeline, backlog.start_s + ONSET_S
-    )
-
-
-def _uncertainty_s(group: FaultGroup) -> float:
+def _uncertainty_s(fault: Fault) -> float:
     """Return how uncertain the start of an outage is, if it shows only as missing requests, or else 0.
 
     Such an outage is dated by the last request, which in a quiet service may be long before it.
     """
-    gaps_s = [each.change.usual_gap_s for each in group.symptoms if each.change]
-    return MIN_GAP_RATIO * min(gaps_s) if group.is_silence else 0
+    gaps_s = [each.change.usual_gap_s for each in fault.symptoms if each.change]
+    return MIN_GAP_RATIO * min(gaps_s) if fault.is_silence else 0
 
 
 @rule
 def _explains(
-    timeline: Timeline, cause: FaultGroup, group: FaultGroup, waiting: set[str]
+    timeline: Timeline, cause: Fault, fault: Fault, waiting: set[str]
 ) -> bool:
-    """Return whether the slow, failed or missing requests in `group` result from the fault `cause`.
+    """Return whether the slow, failed or missing requests in `fault` result from the fault `cause`.
 
     `waiting` has the services that `cause` affects, with their direct and indirect callers.
     """
-    first = group.symptoms[0]
-    if group.is_silence:
-        return _explains_silence(timeline, cause, group, waiting)
+    first = fault.symptoms[0]
+    if cause.is_silence:
+        return False
+    if fault.is_silence:
+        return _explains_silence(timeline, cause, fault, waiting)
     if first.series.signal is Signal.QUEUE:
-        return _explains_backlog(timeline, cause, group, waiting)
-    if not (group.is_within(cause) and cause.loss.may_cause(group.loss)):
+        return _explains_backlog(timeline, cause, fault, waiting)
+    if not (fault.is_within(cause) and cause.loss.may_cause(fault.loss)):
         return False
     if is_of_network(timeline, first) and (
-        first.series.signal is Signal.CALL or not group.loss.is_delay
+        first.series.signal is Signal.CALL or not fault.loss.is_delay
     ):
-        return _explains_peer(timeline, cause, group, waiting)
-    if group.server == cause.server:
-        return _is_recovery(cause, group)
-    return not cause.is_silence and _is_side_effect(timeline, cause, group, waiting)
-
-
-@rule
-def _is_recovery(cause: FaultGroup, group: FaultGroup) -> bool:
-    """Return whether `group` is only a slowdown that accompanies a worse fault of its subsystem.
-
-    For example, a database is slow for a moment after an outage.
-    """
-    if cause.is_silence:
-        return group.loss.is_delay and group.start_s > cause.start_s + ONSET_S
-    follows_failures = not (cause.loss.is_delay or group.is_beside(cause))
-    return group.loss.is_delay and (group.loss.is_minor or follows_failures)
+        return _explains_peer(timeline, cause, fault, waiting)
+    return _is_side_effect(timeline, cause, fault, waiting)
 
 
 @rule
 def _is_side_effect(
-    timeline: Timeline, cause: FaultGroup, group: FaultGroup, waiting: set[str]
+    timeline: Timeline, cause: Fault, fault: Fault, waiting: set[str]
 ) -> bool:
-    """Return whether `group` is a side effect of `cause`, spread by calls or by a shared process."""
-    loss, lag_s = group.loss, group.start_s - cause.start_s
+    """Return whether `fault` is a side effect of `cause`, spread by calls or by a shared process."""
+    loss, lag_s = fault.loss, fault.start_s - cause.start_s
     is_smaller = loss.impact <= cause.loss.impact
     # The calls that a faulty service makes also affect the other users of their callee.
     callees = {each.series.server for each in cause.symptoms}
@@ -189,23 +123,27 @@ def _is_side_effect(
     ):
         return is_smaller
     # A stall that preceded the failures of another subsystem would give them its start.
-    is_earlier = group.has(Mechanism.STALLED_CALLER) and lag_s < -IMMEDIATE_S
+    is_earlier = fault.has(Mechanism.STALLED_CALLER) and lag_s < -IMMEDIATE_S
     # The search has already preferred a delayed caller to its callees.
-    is_preferred = group.has(Mechanism.DELAYED_CALLER) and not is_smaller
+    is_preferred = fault.has(Mechanism.DELAYED_CALLER) and not is_smaller
     if (
-        group.has(Mechanism.DEPLOYMENT)
+        fault.has(Mechanism.DEPLOYMENT)
         or (is_preferred and cause.loss.is_delay)
         or (is_earlier and not cause.loss.is_delay)
     ):
         return False
-    if loss.is_delay and is_smaller and group.server in callees:
+    if loss.is_delay and is_smaller and fault.server in callees:
         return True
-    if loss.is_far_milder(cause.loss) or (loss.is_minor and is_smaller):
+    # The wait of a message dwarfs any stall of a request.
+    is_dwarfed = cause.is_backlog and loss.delay_s >= STALL_S
+    if (loss.is_far_milder(cause.loss) and not is_dwarfed) or (
+        loss.is_minor and is_smaller
+    ):
         # Other callees seem slow while a service is overloaded, or catches up afterwards.
         is_timely = (
-            min(lag_s, abs(cause.loss.core.end_s - group.start_s)) <= AFTERMATH_S
+            min(lag_s, abs(cause.loss.core.end_s - fault.start_s)) <= AFTERMATH_S
         )
-        return group.server in waiting or (is_timely and loss.series.service in waiting)
+        return fault.server in waiting or (is_timely and loss.series.service in waiting)
     service = loss.series.service
     is_own_and_calls = service == cause.loss.series.service and service in (
         cause.loss.series.server,
@@ -214,7 +152,7 @@ def _is_side_effect(
     if is_own_and_calls and loss.effect in DELAYS and cause.loss.effect in DELAYS:
         # A busy service lengthens the calls that it times, and the reverse, but by less.
         is_timely = any(
-            abs(group.start_s - e.start_s) <= ONSET_S for e in cause.symptoms
+            abs(fault.start_s - e.start_s) <= ONSET_S for e in cause.symptoms
         )
         if not is_similar(loss.delay_s, cause.loss.delay_s):
             is_smaller = loss.delay_s < cause.loss.delay_s
@@ -227,106 +165,93 @@ def _is_side_effect(
         and cause.loss.delay_s >= max(STALL_S, loss.delay_s)
     ):
         lag_s = 0  # They may run out at any peak of the traffic.
-    return group.server in waiting and lag_s <= (
+    return fault.server in waiting and lag_s <= (
         AFTERMATH_S if is_queueing else ONSET_S
     )
 
 
 def _explains_peer(
-    timeline: Timeline, cause: FaultGroup, group: FaultGroup, waiting: set[str]
+    timeline: Timeline, cause: Fault, fault: Fault, waiting: set[str]
 ) -> bool:
     """Return whether the fault `cause` explains slow or failed calls in the task network.
 
     Peers fail independently, but an outage can fail a requester or leave its tasks waiting.
     """
-    if cause.loss.is_delay or cause.is_silence:
+    if cause.loss.is_delay:
         return False
-    if group.symptoms[0].series.signal is not Signal.CALL:
-        return _is_side_effect(timeline, cause, group, waiting)
+    if fault.symptoms[0].series.signal is not Signal.CALL:
+        return _is_side_effect(timeline, cause, fault, waiting)
     starts_s = cause.loss.rows["start_s"]
-    is_meanwhile = (starts_s >= group.start_s) & (starts_s <= group.end_s)
+    is_meanwhile = (starts_s >= fault.start_s) & (starts_s <= fault.end_s)
     return (
         is_of_network(timeline, cause.loss.main)
         and int(is_meanwhile.sum()) >= MIN_AFFECTED
-        and group.start_s - cause.start_s <= AFTERMATH_S
-        and all(map(is_stall, group.symptoms))
+        and fault.start_s - cause.start_s <= AFTERMATH_S
+        and all(map(is_stall, fault.symptoms))
     )
 
 
-def _accompanies_backlog(
-    timeline: Timeline, backlog: FaultGroup, group: FaultGroup
-) -> bool:
+def _accompanies_backlog(timeline: Timeline, backlog: Fault, fault: Fault) -> bool:
     """Return whether a slowdown of a backlog's senders or workers results from it.
 
     Most of the delay must occur during the backlog. Its ends prove nothing, because
     these requests may always have been slow now and then.
     """
-    if group.is_backlog or not group.loss.is_delay or group.has(Mechanism.DEPLOYMENT):
+    if fault.is_backlog or not fault.loss.is_delay or fault.has(Mechanism.DEPLOYMENT):
         return False
-    rows, delays_s = group.loss.distinct
+    rows, delays_s = fault.loss.distinct
     is_during = (rows["start_s"] >= backlog.start_s - ONSET_S) & (
         rows["start_s"] <= backlog.end_s + ONSET_S
     )
     if delays_s[is_during].sum() < CERTAIN_SHARE * delays_s.sum():
         return False
-    services = {each.series.service for each in group.symptoms}
+    services = {each.series.service for each in fault.symptoms}
     if services.isdisjoint(workers_of(timeline, backlog.loss)):
-        return _waits_for_jobs(backlog, group)
+        return _waits_for_jobs(backlog, fault)
     # A harmless slowdown may span several backlogs, so its start says nothing.
-    is_harmless = group.loss.is_minor and group.loss.is_far_milder(backlog.loss)
-    return is_harmless or _catches_up(backlog, group)
+    return fault.loss.is_minor and fault.loss.is_far_milder(backlog.loss)
 
 
 @rule
-def _waits_for_jobs(backlog: FaultGroup, group: FaultGroup) -> bool:
-    """Return whether the slow requests in `group` wait for the jobs of a backlog.
+def _waits_for_jobs(backlog: Fault, fault: Fault) -> bool:
+    """Return whether the slow requests in `fault` wait for the jobs of a backlog.
 
     Such a wait has no span, or is a call to the store of the results.
     """
     senders = {each.series.service for each in backlog.symptoms}
-    has_sent = np.isin(group.loss.rows["request"], backlog.loss.rows["request"])
-    return bool(
-        group.start_s <= backlog.start_s + AFTERMATH_S
-        and group.loss.delay_s <= 2 * backlog.loss.delay_s
-        and (group.server in senders or has_sent.mean() >= CERTAIN_SHARE)
+    has_sent = np.isin(fault.loss.rows["request"], backlog.loss.rows["request"])
+    # A route that polls for results is slow as soon as messages wait.
+    is_polling = fault.server in senders and not fault.loss.begins_after(
+        backlog.timeline, backlog.start_s + ONSET_S
     )
-
-
-@rule
-def _catches_up(backlog: FaultGroup, group: FaultGroup) -> bool:
-    """Return whether workers are only slower because they resume with a full queue."""
-    rows = backlog.loss.rows
-    resumed_s = float((rows["start_s"] + rows["time_s"]).min())
-    return (
-        group.start_s > backlog.start_s + ONSET_S
-        and abs(group.start_s - resumed_s) <= ONSET_S
-        and group.loss.is_far_milder(backlog.loss)
+    return bool(
+        fault.start_s <= backlog.start_s + AFTERMATH_S
+        and fault.loss.delay_s <= 2 * backlog.loss.delay_s
+        and (is_polling or has_sent.mean() >= CERTAIN_SHARE)
     )
 
 
 def _explains_backlog(
-    timeline: Timeline, cause: FaultGroup, group: FaultGroup, waiting: set[str]
+    timeline: Timeline, cause: Fault, fault: Fault, waiting: set[str]
 ) -> bool:
-    first = group.symptoms[0]
-    if cause.is_silence or cause.symptoms[0].series.signal is Signal.QUEUE:
+    first = fault.symptoms[0]
+    if cause.symptoms[0].series.signal is Signal.QUEUE:
         return False
     # Even a mild slowdown overloads a busy consumer, but then the backlog starts with it.
-    if cause.loss.is_minor and group.start_s > cause.start_s + AFTERMATH_S:
+    if cause.loss.is_minor and fault.start_s > cause.start_s + AFTERMATH_S:
         return False
     # A producer that was held up sends its messages at once when it is released.
-    is_released = abs(group.start_s - cause.end_s) <= IMMEDIATE_S
-    ends = workers_of(timeline, group.loss)
+    is_released = abs(fault.start_s - cause.end_s) <= IMMEDIATE_S
+    ends = workers_of(timeline, fault.loss)
     ends += [first.series.service] if is_released else []
     # A consumer that does not resume after the cause has ended is another incident.
     resumed_s = (first.rows["start_s"] + first.rows["time_s"]).min()
     return bool(resumed_s <= cause.end_s + QUIET_S) and (
-        not waiting.isdisjoint(ends) or _workers_wait_for(timeline, cause, group)
+        not waiting.isdisjoint(ends) or _workers_wait_for(timeline, cause, fault)
     )
 
 
-def _workers_wait_for(
-    timeline: Timeline, outage: FaultGroup, backlog: FaultGroup
-) -> bool:
+def _workers_wait_for(timeline: Timeline, outage: Fault, backlog: Fault) -> bool:
     """Return whether workers use a server, and have completed no call to it since its outage began.
 
     A call is recorded only when it ends, so workers that hang in one have no symptom of their own.
@@ -350,36 +275,32 @@ def _workers_wait_for(
 
 @rule
 def _explains_silence(
-    timeline: Timeline, cause: FaultGroup, group: FaultGroup, waiting: set[str]
+    timeline: Timeline, cause: Fault, fault: Fault, waiting: set[str]
 ) -> bool:
-    """Return whether the fault `cause` explains why the service of `group` has no requests."""
-    if cause.is_silence:
-        return _stopped_together(cause, group)
-    own = [each for each in cause.symptoms if each.series.service == group.server]
-    others = [each for each in cause.symptoms if each.series.service != group.server]
+    """Return whether the fault `cause` explains why the service of `fault` has no requests."""
+    own = [each for each in cause.symptoms if each.series.service == fault.server]
+    others = [each for each in cause.symptoms if each.series.service != fault.server]
     # The silent service's symptoms stay open for lack of requests, even after the fault.
     has_ended = not any(each.is_open for each in others or own)
     is_unobserved = (
-        group.server in waiting - {cause.server}
+        fault.server in waiting
         and not cause.loss.is_delay
-        and cause.end_s <= group.start_s + ONSET_S
+        and cause.end_s <= fault.start_s + ONSET_S
     )
-    outlasts = group.end_s > cause.end_s + AFTERMATH_S + _uncertainty_s(group)
+    outlasts = fault.end_s > cause.end_s + AFTERMATH_S + _uncertainty_s(fault)
     if outlasts and (has_ended or is_unobserved):
         return False
     is_delay = cause.loss.is_delay
-    lag_s = group.start_s - min(each.start_s for each in own or others)
+    lag_s = fault.start_s - min(each.start_s for each in own or others)
     is_blocking = may_occupy_all_workers(cause.loss.delay_s, lag_s, is_delay=is_delay)
-    if group.server in waiting and is_blocking:
-        return True
-    if group.server == cause.server and cause.loss.main.is_unanswered:
+    if fault.server in waiting and is_blocking:
         return True
     # Requests that are only slow would still make their calls.
     is_only_slow = is_delay and not is_blocking
     return (
-        group.start_s - cause.start_s <= ONSET_S
+        fault.start_s - cause.start_s <= ONSET_S
         and not is_only_slow
-        and group.server in _connected(timeline, waiting)
+        and fault.server in _connected(timeline, waiting)
     )
 
 
@@ -402,14 +323,3 @@ def _connected(timeline: Timeline, names: set[str]) -> set[str]:
         found.update(*linked)
         edges -= linked
     return found
-
-
-@rule
-def _stopped_together(cause: FaultGroup, group: FaultGroup) -> bool:
-    """Return whether two services stopped at about the same time, and `cause` is the busier one."""
-    gaps_s = [
-        (min(s.change.usual_gap_s for s in each.symptoms if s.change), each.server)
-        for each in (cause, group)
-    ]
-    slack_s = ONSET_S + MIN_GAP_RATIO * gaps_s[1][0]
-    return gaps_s[0] < gaps_s[1] and abs(group.start_s - cause.start_s) <= slack_s

@@ -9,7 +9,7 @@ from zerostate.trace_analysis.incidents.grouping.backlogs import (
     with_blamed_workers,
 )
 from zerostate.trace_analysis.incidents.grouping.consequences import attach_consequences
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
+from zerostate.trace_analysis.incidents.grouping.fault import Fault
 from zerostate.trace_analysis.incidents.grouping.harmless import hold_rule_of
 from zerostate.trace_analysis.incidents.grouping.periods import (
     cut_into_periods,
@@ -21,32 +21,24 @@ from zerostate.trace_analysis.incidents.impact.losses import (
     Loss,
     losses_of,
 )
-from zerostate.trace_analysis.incidents.impact.network_faults import (
-    continues_fault,
-    is_of_network,
-)
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.saturation import Meters
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES
 from zerostate.trace_analysis.incidents.search.cover import search
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
-    AFTERMATH_S,
     MIN_HARM_S,
     MINOR_RATIO,
     ONSET_S,
-    QUIET_S,
-    RECURRENCE_S,
     STALL_S,
 )
 
 
-def groups_of(
+def faults_of(
     timeline: Timeline, symptoms: Sequence[Symptom], meters: Meters
-) -> list[FaultGroup]:
+) -> list[Fault]:
     """Group an environment's affected requests by fault, with consequences nested under root causes."""
     ordered = sorted(symptoms, key=lambda each: (each.start_s, each.code, each.effect))
     periods = {
@@ -55,22 +47,23 @@ def groups_of(
         for loss in losses_of(timeline, period)
     }
     suspects = search(timeline, list(periods), meters)
-    groups = join_backlogs(timeline, _by_cause(timeline, suspects, periods))
-    groups = with_disconnected_workers(timeline, groups)
-    groups = [
-        with_blamed_workers(timeline, e) for e in attach_consequences(timeline, groups)
+    faults = join_backlogs(timeline, _by_cause(timeline, suspects, periods))
+    faults = with_disconnected_workers(timeline, faults)
+    faults = [
+        with_blamed_workers(timeline, e) for e in attach_consequences(timeline, faults)
     ]
-    for group in groups:
-        own = [each for member in group.with_explained() for each in member.symptoms]
-        group.hold_rule = hold_rule_of(timeline, own)
-    return sorted(groups, key=lambda group: (group.start_s, group.server))
+    for fault in faults:
+        fault.hold_rule = hold_rule_of(timeline, fault.all_symptoms)
+    return sorted(faults, key=lambda fault: (fault.start_s, fault.server))
 
 
-def _group_of(loss: Loss, suspect: SuspectedCause, period: int) -> FaultGroup:
+def _fault_of(
+    timeline: Timeline, loss: Loss, suspect: SuspectedCause, period: int
+) -> Fault:
     symptoms = loss.symptoms
     if _is_fluctuation(loss, suspect):
         symptoms = [replace(each, is_minor=True) for each in symptoms]
-    return FaultGroup([_of_symptom(suspect, each) for each in symptoms], {period})
+    return Fault(timeline, [_of_symptom(suspect, each) for each in symptoms], {period})
 
 
 @rule
@@ -98,73 +91,41 @@ def _by_cause(
     timeline: Timeline,
     suspects: Mapping[Loss, SuspectedCause],
     periods: Mapping[Loss, int],
-) -> list[FaultGroup]:
-    """Merge the sets of slow or failed requests that have the same cause and show the same fault.
+) -> list[Fault]:
+    """Merge the sets of slow or failed requests that have the same cause and began together.
 
-    A set that fits several groups joins the most severe one.
+    A set that fits several faults joins the most severe one.
     """
-    by_server = defaultdict[str, list[FaultGroup]](list)
+    by_server = defaultdict[str, list[Fault]](list)
     singles = [
-        _group_of(loss, suspect, periods[loss]) for loss, suspect in suspects.items()
+        _fault_of(timeline, loss, suspect, periods[loss])
+        for loss, suspect in suspects.items()
     ]
     for new in sorted(
         singles, key=lambda each: (each.loss.is_minor, -each.loss.impact)
     ):
-        groups = by_server[new.server]
-        for at, group in enumerate(groups):
-            if _is_same_fault(timeline, group, new):
-                groups[at] = FaultGroup.join([group, new])
+        faults = by_server[new.server]
+        for at, fault in enumerate(faults):
+            if _begin_together(timeline, fault, new):
+                faults[at] = Fault.join([fault, new])
                 break
         else:
-            groups.append(new)
-    return [group for groups in by_server.values() for group in groups]
+            faults.append(new)
+    return [fault for faults in by_server.values() for fault in faults]
 
 
 @rule
-def _is_same_fault(timeline: Timeline, group: FaultGroup, new: FaultGroup) -> bool:
-    """Return whether two groups of requests that blame the same service or dependency are one fault."""
-    first, second = sorted((group, new), key=lambda each: each.start_s)
-    is_one_period = not group.periods.isdisjoint(new.periods)
+def _begin_together(timeline: Timeline, fault: Fault, new: Fault) -> bool:
+    """Return whether two sets of requests that blame one subsystem began to suffer together.
+
+    What follows later is an episode of its own, which `lifecycle.recurrence` may join to this one.
+    """
     is_alike = (
-        group.is_silence is new.is_silence and group.loss.is_minor is new.loss.is_minor
+        fault.is_silence is new.is_silence and fault.loss.is_minor is new.loss.is_minor
     )
-    if first.loss.is_delay is not second.loss.is_delay and second.is_beside(first):
-        is_alike = False
-    is_near = is_one_period or (is_alike and second.start_s <= first.end_s + QUIET_S)
-    if not is_near or _outlasts_failures(group, new) or _outlasts_failures(new, group):
+    if not is_alike and fault.periods.isdisjoint(new.periods):
         return False
-    if is_of_network(timeline, new.loss.main):
-        return continues_fault(
-            timeline, group.server, first.symptoms, second.symptoms[0]
-        )
-    is_together = group.loss.core.begins_with(timeline, new.loss.core)
-    lag_s = second.start_s - first.start_s
-    # A release neither causes what preceded it, nor absorbs the later faults of its service.
-    if second.has(Mechanism.DEPLOYMENT):
-        return first.has(Mechanism.DEPLOYMENT) or lag_s <= ONSET_S
-    if is_together or first.has(Mechanism.DEPLOYMENT):
-        return is_together or lag_s <= AFTERMATH_S
-    if second.loss.is_delay:
-        # After failures, a short slowdown is their recovery, and must not give the title.
-        return (
-            (is_one_period or new.is_within(group))
-            if first.loss.is_delay
-            else not second.is_within(first)
-        )
-    has_same_error = group.loss.error(timeline) == new.loss.error(timeline)
-    # A busy host slows a service at any time, and so also before an unrelated failure.
-    is_escalation = (
-        first.loss.may_cause(second.loss)
-        and first.main.mechanism is not Mechanism.STALLED_CALLER
-    )
-    return is_escalation if first.loss.effect in DELAYS else has_same_error
-
-
-def _outlasts_failures(slowdown: FaultGroup, other: FaultGroup) -> bool:
-    """Return whether a slowdown goes on for too long after failures to be their recovery."""
-    failures = Loss([each for each in other.symptoms if each.effect in FAILURES])
-    if not (slowdown.loss.is_delay and failures.symptoms):
-        return False
-    # Timeouts are the longest waits of a slowdown, and belong to it however early they end.
-    are_timeouts = slowdown.loss.may_cause(failures)
-    return not are_timeouts and slowdown.end_s > failures.end_s + RECURRENCE_S
+    one, other = fault.loss.core, new.loss.core
+    if (one.effect, one.error(timeline)) == (other.effect, other.error(timeline)):
+        return one.begins_with(timeline, other)
+    return abs(one.start_s - other.start_s) <= ONSET_S

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from zerostate.trace_analysis.incidents.grouping.backlogs import workers_of
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
+from zerostate.trace_analysis.incidents.grouping.fault import Fault
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
@@ -21,14 +21,14 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 
 
 def with_disconnected_workers(
-    timeline: Timeline, groups: Sequence[FaultGroup]
-) -> list[FaultGroup]:
+    timeline: Timeline, faults: Sequence[Fault]
+) -> list[Fault]:
     """Make the failed polls of workers that missed the end of an outage a part of their backlog.
 
     They would otherwise prolong the outage, which would then explain the backlog.
     """
-    result = list(groups)
-    for backlog in groups:
+    result = list(faults)
+    for backlog in faults:
         waits = [e for e in backlog.symptoms if e.series.signal is Signal.QUEUE]
         if not (waits and backlog.loss.is_delay):
             continue
@@ -36,13 +36,13 @@ def with_disconnected_workers(
         if not (polls := set(map(id, _stale_polls(timeline, Loss(waits), failures)))):
             continue
         remaining = []
-        for group in result:
-            own = [e for e in group.suspects if id(e.symptom) in polls]
-            rest = [e for e in group.suspects if id(e.symptom) not in polls]
+        for fault in result:
+            own = [e for e in fault.suspects if id(e.symptom) in polls]
+            rest = [e for e in fault.suspects if id(e.symptom) not in polls]
             if own:
-                backlog.explained.append(FaultGroup(own, group.periods))
+                backlog.explained.append(Fault(timeline, own, fault.periods))
             if rest:
-                remaining.append(FaultGroup(rest, group.periods) if own else group)
+                remaining.append(Fault(timeline, rest, fault.periods) if own else fault)
         result = remaining
     return result
 

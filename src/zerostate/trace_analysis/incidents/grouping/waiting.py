@@ -5,12 +5,11 @@ from typing import Final
 
 import numpy as np
 
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
+from zerostate.trace_analysis.incidents.grouping.fault import Fault
 from zerostate.trace_analysis.incidents.impact.load import risen_rates
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, measured
 from zerostate.trace_analysis.incidents.measure.charges import (
     Series,
-    Signal,
     is_running,
 )
 from zerostate.trace_analysis.incidents.measure.statistics import (
@@ -25,7 +24,6 @@ from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
     MIN_BASELINE,
-    MOST_SHARE,
 )
 from zerostate.trace_analysis.reading.columns.spans import Array, by_start
 
@@ -58,15 +56,15 @@ def rows_in_flight(rows: Array) -> Array:
 
 @rule
 def reasons_for_waits(
-    timeline: Timeline, group: FaultGroup, main: Symptom
+    timeline: Timeline, fault: Fault, main: Symptom
 ) -> Iterator[tuple[Mechanism, Fact]]:
     """Yield the mechanisms that make requests wait, most specific first."""
-    series, start_s = main.series, group.start_s
+    series, start_s = main.series, fault.start_s
     rows = rows_of(
         timeline,
         series,
         start_s - BASELINE_S,
-        group.end_s,
+        fault.end_s,
         server=series.server,
         signal=series.signal,
     )
@@ -89,19 +87,11 @@ def reasons_for_waits(
                 Mechanism.CONTENTION,
                 fact("by_contention", usual_s=main.usual_s, added_s=slope_s),
             )
-    limit = []
-    if series.signal is Signal.TRANSIT and is_complete:
-        limit = list(
-            concurrency_limit(timeline, series, series.server, start_s, group.end_s)
-        )
     starts_s = main.rows["start_s"]
     have_ended = not is_running(timeline.find_requests(main.rows["request"])).any()
     ends_s = np.sort(starts_s + main.rows["time_s"])
     gap_s = median(np.diff(starts_s))
-    # Short requests that queue behind a long one also end together.
-    if limit:
-        yield from limit
-    elif (
+    if (
         have_ended
         and len(starts_s) >= MIN_BASELINE
         and median(np.diff(ends_s)) < gap_s / 5
@@ -113,34 +103,6 @@ def reasons_for_waits(
         max(starts_s[-1], (start_s + main.end_s) / 2),
         "requests",
     )
-
-
-@rule
-def concurrency_limit(
-    timeline: Timeline, like: Series, service: str, start_s: float, end_s: float
-) -> Iterator[tuple[Mechanism, Fact]]:
-    """Yield a finding if a service nearly always ran the same maximum number of requests at once."""
-    signal = Signal.RECEIPT if like.signal is Signal.QUEUE else Signal.OWN
-    rows = rows_of(timeline, like, start_s, end_s, service=service, signal=signal)
-    rows = rows.take(np.sort(np.unique(rows["request"], return_index=True)[1]))
-    rows = rows[~np.isin(rows["caller"], rows["request"])]
-    if len(rows) < MIN_BASELINE or rows["weight"].max() > 1:
-        return
-    rows["time_s"] = rows["request_time_s"]
-    running = rows_in_flight(rows) + 1
-    limit = int(running.max())
-    busy_ratio = rows["time_s"].sum() / (limit * max(np.ptp(rows["start_s"]), 1))
-    if min(np.mean(running == limit), busy_ratio) >= MOST_SHARE:
-        shares = np.bincount(rows["series"], rows["time_s"]) / rows["time_s"].sum()
-        name = (
-            timeline.series[shares.argmax()].operation
-            if np.count_nonzero(shares) > 1
-            else ""
-        )
-        found = fact(
-            "by_limit", service=service, limit=limit, operation=name, share=shares.max()
-        )
-        yield Mechanism.CONCURRENCY_LIMIT, found
 
 
 def higher_load(

@@ -24,8 +24,6 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
     LONG_WAIT_S,
     MIN_AFFECTED,
-    MIN_REQUEST_SLOWDOWN,
-    ONSET_S,
     STALL_S,
 )
 from zerostate.trace_analysis.reading.columns.spans import Array, by_start
@@ -276,29 +274,7 @@ def _of_requests(timeline: Timeline, change: Change) -> Iterator[Symptom]:
         if member.effect is Effect.SLOW:
             series = series._replace(signal=Signal.REQUEST)
         located = _located(timeline, change, abnormal, healthy)
-        if located and _is_other_route(timeline, located, abnormal, healthy):
-            continue
         yield located or replace(member, series=series)
-
-
-@rule
-def _is_other_route(
-    timeline: Timeline, located: Symptom, abnormal: Array, healthy: Array
-) -> bool:
-    """Return whether a proxy's slow requests merely go to an operation that was never faster."""
-    own = timeline.series[int(abnormal["series"][0])]
-    if located.effect is not Effect.SLOW or located.series[:3] == own[:3]:
-        return False
-    served = timeline.of(timeline.own(located.code))
-    times_s = served["request_time_s"]
-    earlier_s = times_s[served["start_s"] < located.start_s - ONSET_S]
-    now_s = median(located.rows["request_time_s"])
-    is_slower = len(earlier_s) > 0 and now_s >= MIN_REQUEST_SLOWDOWN * median(earlier_s)
-    now, before = (
-        len(np.unique(_below(timeline, each)["request"])) / len(each)
-        for each in (abnormal, healthy)
-    )
-    return not is_slower and now < before + 0.5
 
 
 def _below(timeline: Timeline, requests: Array) -> Array:

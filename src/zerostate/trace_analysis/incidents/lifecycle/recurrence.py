@@ -16,7 +16,6 @@ from zerostate.trace_analysis.incidents.lifecycle.incident import (
     short_hash,
 )
 from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord, Kind
-from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES, Effect
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared import thresholds
@@ -24,6 +23,7 @@ from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     HARM_RATIO,
+    IMMEDIATE_S,
     ONSET_S,
     QUIET_S,
     STALL_S,
@@ -115,23 +115,28 @@ def _distinct(episodes: Iterable[Episode]) -> list[Episode]:
 
 
 def _severe_first(episodes: Sequence[Episode]) -> list[Episode]:
-    """Move each minor episode behind a severe one of its kind that starts just after it.
+    """Move each vague episode behind a severe one of its subsystem that starts just after it.
 
-    A minor episode can join an incident, but never be its first. `episodes` are sorted by start.
+    A minor delay may have any cause, and a silence is dated by its last request. Neither may
+    date an incident. `episodes` are sorted by start.
     """
-    severe_s = defaultdict[tuple[str, str, Effect], list[float]](list)
+    severe_s = defaultdict[tuple[str, str], list[float]](list)
     for each in episodes:
-        if not each.is_minor:
-            severe_s[each.environment, each.subsystem, each.effect].append(each.start_s)
+        if not _is_vague(each):
+            severe_s[each.environment, each.subsystem].append(each.start_s)
 
     def position(episode: Episode) -> tuple[float, bool]:
-        starts_s = severe_s[episode.environment, episode.subsystem, episode.effect]
+        starts_s = severe_s[episode.environment, episode.subsystem]
         at = bisect_left(starts_s, episode.start_s)
-        limit_s = min(episode.start_s + AFTERMATH_S, episode.end_s)
+        limit_s = min(episode.start_s + AFTERMATH_S, episode.end_s - IMMEDIATE_S)
         is_moved = at < len(starts_s) and starts_s[at] <= limit_s
-        return starts_s[at] if is_moved else episode.start_s, episode.is_minor
+        return starts_s[at] if is_moved else episode.start_s, _is_vague(episode)
 
     return sorted(episodes, key=position)
+
+
+def _is_vague(episode: Episode) -> bool:
+    return episode.is_minor or episode.effect is Effect.SILENT
 
 
 def _is_reported(latest: Episode, episodes: Iterable[Episode]) -> bool:
@@ -178,12 +183,6 @@ def _continues(last: Episode, end_s: float, later: Incident) -> bool:
     )
     if pause_s > max(thresholds.RECURRENCE_S, IDLE_GAPS * gap_s):
         return False
-    is_of_peer = any(each.peer for each in episode.origins)
-    if is_of_peer and episode.chart.series.operation.startswith(network_tasks.PREFIXES):
-        # A peer's errors start with the code of their reason.
-        codes = {each.error.partition(": ")[0] for each in (episode, last)}
-        is_alike = _has_subject_of(episode, last) and episode.state == last.state
-        return is_alike and len(codes) == 1
     if episode.is_minor is not last.is_minor:
         # Nothing mild dates or prolongs something severe.
         return episode.is_minor and later.end_s <= end_s + QUIET_S
@@ -273,7 +272,9 @@ def _leads_to(last: Episode, episode: Episode) -> bool:
         or _reasons_of(last) & _reasons_of(episode)
     ):
         return True
-    return last.time_s >= STALL_S and last.mechanism is not Mechanism.STALLED_CALLER
+    # Requests that fail no sooner than the slow ones end have suffered the same delay.
+    is_long = last.time_s >= STALL_S or is_similar(last.time_s, episode.time_s)
+    return is_long and last.mechanism is not Mechanism.STALLED_CALLER
 
 
 def _is_added(last: Episode, episode: Episode, pause_s: float) -> bool:

@@ -1,4 +1,4 @@
-"""The log messages that came with a fault, and an operator's action just before it."""
+"""The log messages that came with a fault."""
 
 import re
 from collections import Counter
@@ -28,7 +28,6 @@ from zerostate.trace_analysis.incidents.reasons.exceptions import (
     MAX_MESSAGE_CHARS,
     exception_text,
 )
-from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact, shorten_error
 from zerostate.trace_analysis.incidents.shared.thresholds import (
@@ -38,7 +37,6 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     ONSET_S,
 )
 from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
-from zerostate.trace_analysis.reading.tables import conventions
 
 _MIN_RATE_RATIO: Final = 10
 _MIN_TRACED_SHARE: Final = 0.8
@@ -46,47 +44,10 @@ _MAX_WORDS: Final = 6
 _WORD: Final = re.compile(r"[^\W\d]{3,}")
 
 
-_CLOCK_SKEW_S: Final = 2
-
-
 def search_words(template: str, body: str = "") -> list[str]:
     """Return search terms from a log template, omitting words that are not literally in `body`."""
     words = _WORD.findall(template)
     return [each for each in words if not body or each in body][:_MAX_WORDS]
-
-
-def is_new_action(change: LogPattern) -> bool:
-    """Return whether a new log message outside any trace reports an operator action, like a reload."""
-    return not (change.usual or any(change.traces)) and bool(
-        re.search(conventions.OPERATOR_ACTIONS, change.example)
-    )
-
-
-@rule
-def operator_action(context: ReasonContext) -> Reasons:
-    """Yield a reload or the like that was not logged before, and with which the fault began."""
-    start_s = context.ranges.during_s[0]
-    # A new process also loads its configuration.
-    if context.suspect.mechanism is Mechanism.DEPLOYMENT:
-        return unmet("a release is blamed")
-    for each in context.logs:
-        lead_s = start_s - min(each.times_s, default=0)
-        is_first = is_new_action(each) and not each.is_partial[1]
-        if is_first and -_CLOCK_SKEW_S <= lead_s <= ONSET_S:
-            yield Reason(
-                "action",
-                fact(
-                    "log",
-                    service=each.service,
-                    message=shorten_error(each.example, MAX_MESSAGE_CHARS),
-                ),
-                fact("at_onset", lead_s=round(lead_s) if lead_s >= 1 else 0),
-                context.log_query(each),
-            )
-            return None
-    return unmet(
-        "no new action was logged at the start", log_patterns=len(context.logs)
-    )
 
 
 def logged_exception(

@@ -24,7 +24,7 @@ from zerostate.trace_analysis.incidents.reasons.dependencies import (
 )
 from zerostate.trace_analysis.incidents.reasons.exceptions import root_exception
 from zerostate.trace_analysis.incidents.reasons.lines import slower_line
-from zerostate.trace_analysis.incidents.reasons.logs import new_message, operator_action
+from zerostate.trace_analysis.incidents.reasons.logs import new_message
 from zerostate.trace_analysis.incidents.reasons.metrics import saturated_resources
 from zerostate.trace_analysis.incidents.reasons.paths import unfinished_path
 from zerostate.trace_analysis.incidents.reasons.redeliveries import (
@@ -59,7 +59,6 @@ SOURCES: Final[Sequence[Callable[[ReasonContext], Iterator[Reason]]]] = (
     unfinished_path,
     blocking_call,
     slow_table,
-    operator_action,
     retry_storm,
     saturated_resources,
     slower_line,

@@ -85,7 +85,6 @@ def _charged(context: SearchContext) -> Iterator[tuple[Loss, SuspectedCause]]:
 _SOURCES: Final = (
     _Source(places.shared_places, is_conclusive=True),
     _Source(_each(infrastructure.name_resolution), is_conclusive=True),
-    _Source(_each(infrastructure.slow_relay), is_conclusive=True),
     _Source(_peers, is_conclusive=True),
     _Source(_each(releases.release)),
     _Source(_each(infrastructure.broker), is_conclusive=True),

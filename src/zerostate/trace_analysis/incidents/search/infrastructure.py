@@ -1,6 +1,6 @@
-"""The causes that lie between services and their callees: relays, DNS, brokers and caches."""
+"""The causes that lie between services and their callees: DNS, brokers and caches."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from itertools import product
 from typing import Final
 
@@ -18,7 +18,6 @@ from zerostate.trace_analysis.incidents.measure.statistics import (
     median,
 )
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
-from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.search.context import SearchContext
 from zerostate.trace_analysis.incidents.search.releases import release
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism, SuspectedCause
@@ -47,14 +46,6 @@ UNREACHABLE_ERRORS: Final = rf"{CONNECTION_ERRORS}|timed? ?out"
 
 
 _MIN_MISS_RISE: Final = 0.3
-
-
-@rule
-def slow_relay(context: SearchContext, loss: Loss) -> SuspectedCause | None:
-    """Blame an intermediary, such as a proxy, if only the calls that it forwards are slow in transit."""
-    symptom = loss.core.main
-    is_slow = _is_relay_slow(symptom, context.symptoms_beside(loss))
-    return SuspectedCause(symptom, symptom.series.relay) if is_slow else None
 
 
 @rule
@@ -114,20 +105,6 @@ def cache_misses(context: SearchContext) -> Iterator[tuple[Loss, SuspectedCause]
                 other,
                 SuspectedCause(other.main, suspect.server, Mechanism.CACHE_MISSES),
             )
-
-
-def _is_relay_slow(symptom: Symptom, others: Sequence[Symptom]) -> bool:
-    """Return whether relayed calls are slow in transit, while nothing else at either end is."""
-    series = symptom.series
-    ends = {series.service, series.server}
-    if not series.relay or symptom.effect is not Effect.SLOW:
-        return False
-    return series.signal is Signal.TRANSIT and not any(
-        each.series.signal is Signal.TRANSIT
-        and each.series.relay != series.relay
-        and each.series.server in ends
-        for each in others
-    )
 
 
 def _missed_cache(

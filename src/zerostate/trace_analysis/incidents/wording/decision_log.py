@@ -25,7 +25,7 @@ from zerostate.trace_analysis.incidents.detector.records import (
 )
 from zerostate.trace_analysis.incidents.detector.silences import Gap
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
-from zerostate.trace_analysis.incidents.grouping.group import FaultGroup
+from zerostate.trace_analysis.incidents.grouping.fault import Fault
 from zerostate.trace_analysis.incidents.grouping.harm import Harm
 from zerostate.trace_analysis.incidents.holds.context import HoldContext
 from zerostate.trace_analysis.incidents.holds.limits import BoundedHold
@@ -134,7 +134,7 @@ def _change_keys(value: object) -> Iterator[str]:
             parts = [value.change]
         case SuspectedCause():
             parts = [value.symptom]
-        case Loss() | Harm() | FaultGroup() | ReasonContext():
+        case Loss() | Harm() | Fault() | ReasonContext():
             parts = value.symptoms
         case Incident():
             parts = value.episodes
@@ -337,8 +337,8 @@ def _suspect(suspect: SuspectedCause) -> _Description:
 
 
 @_description.register
-def _group(group: FaultGroup) -> _Description:
-    return _since(group.server, group.start_s, until=group.end_s, impact=group.loss)
+def _fault(fault: Fault) -> _Description:
+    return _since(fault.server, fault.start_s, until=fault.end_s, impact=fault.loss)
 
 
 @_description.register

@@ -358,14 +358,6 @@ TENANT: Final = (
 
 LOG_MESSAGE: Final = ("logfire.msg",)
 
-# Log records. Their fields are in `log_conventions`.
-OPERATOR_ACTIONS: Final = (
-    r"(?is)^(?!.*\b(?:no|nothing|skipp\w+|up.to.date)\b)"
-    r".*\b(?:reload|reconfigur|migrat|rotat|failover|failing over|rebalanc"
-    r"|config\w* (?:\w+ )?(?:change|update|applie|load))"
-)
-"""Matches a log message that reports a change to a running program."""
-
 # Kubernetes and the Collector.
 UNKNOWN_SERVICE: Final = "unknown_service"
 OBJECT_NAME: Final = "k8s.object.name"

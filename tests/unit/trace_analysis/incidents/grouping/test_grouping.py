@@ -109,25 +109,22 @@ def test_fault_is_confined_to_the_smallest_place_that_covers_it(pods, subject):
     assert incident["failedRequests"] == 15 * len(pods)
 
 
-def _call(spans, top, callee, times_s, facts=()):
+def _call(spans, top, callee, times_s):
     """Record a call from the start of `top`, given its times in transit and in the callee."""
     at, transit_s, served_s = times_s
-    fields = {"kind": SpanKind.CLIENT, "facts": http(200) | dict(facts)}
+    fields = {"kind": SpanKind.CLIENT, "facts": http(200)}
     call = spans.add("web GET", at, transit_s + served_s, parent=top, **fields)
     spans.add(f"{callee} GET", at + transit_s, served_s, parent=call)
 
 
-@pytest.mark.parametrize(
-    ("facts", "cause"), [({"relay.peer.id": "relay"}, "relay"), ({}, "api")]
-)
-def test_slow_transit_belongs_to_a_relay_if_there_is_one(facts, cause):
+def test_slow_transit_belongs_to_the_callee():
     spans = Recording()
     for at in range(0, 200, 2):
         transit_s = _slow(at in _FAULT_S)
         top = spans.add("web GET", at, transit_s + 0.02)
-        _call(spans, top, "api", (at, transit_s, 0.01), facts)
+        _call(spans, top, "api", (at, transit_s, 0.01))
 
-    assert _blamed(spans.incidents(200)) == [(cause, None)]
+    assert _blamed(spans.incidents(200)) == [("api", None)]
 
 
 def test_two_slow_callees_among_healthy_ones_do_not_blame_their_caller():
@@ -348,17 +345,6 @@ def test_slow_transit_to_one_instance_names_it():
     [incident] = spans.incidents(200)
 
     assert "api (instance p1) was slow" in incident["summary"]
-
-
-def test_relay_is_not_blamed_if_direct_calls_are_slow_too():
-    spans = Recording()
-    for at in range(200):
-        transit_s = _slow(at in _FAULT_S)
-        top = spans.add("web GET", at, transit_s + 0.02)
-        facts = {"relay.peer.id": "relay"} if at % 2 else {}
-        _call(spans, top, "api", (at, transit_s, 0.01), facts)
-
-    assert [causes(each) for each in spans.incidents(200)] == [["api"]]
 
 
 def test_callee_does_not_explain_the_deployment_of_its_caller():

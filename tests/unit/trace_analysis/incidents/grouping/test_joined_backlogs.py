@@ -14,6 +14,7 @@ def _backlog(number, start_s, end_s):
         start_s=start_s,
         end_s=end_s,
         loss=None,
+        timeline=None,
         suspects=[SimpleNamespace(symptom=symptom)],
         periods={number},
     )

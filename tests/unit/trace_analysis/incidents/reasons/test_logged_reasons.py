@@ -19,7 +19,6 @@ from kit.stack.recording import Recording
 from zerostate.stack.comparison import log_changes
 
 _POD = {"k8s.pod.name": "web-1", "k8s.node.name": "node-1"}
-_RELOAD = "configuration reloaded"
 
 
 @pytest.mark.parametrize(
@@ -135,35 +134,3 @@ def test_kubernetes_event_of_another_pod_or_without_a_warning_is_no_reason():
     logs = _event("mail-1"), _event("web-1", severity=INFO)
 
     assert examine(slowdown(_POD), logs=logs).reasons == {}
-
-
-@pytest.mark.parametrize(
-    ("at", "when"), [(95, "5 s before the start"), (101, "at the start")]
-)
-def test_action_with_which_the_fault_began_is_a_reason(at, when):
-    found = examine(slowdown(), logs=[logged(_RELOAD, [at], severity=INFO)])
-
-    assert found.reasons == {
-        "action": f'web logged "{_RELOAD}" ({when}, and not earlier)'
-    }
-    assert found.records("action") == [at]
-
-
-def test_actions_that_are_routine_early_or_late_are_no_reason():
-    times_s = {"routine": [35, 95], "early": [70], "late": [110]}
-    logs = [logged(f"{k} reload", at, severity=INFO) for k, at in times_s.items()]
-
-    assert examine(slowdown(), logs=logs).reasons == {}
-
-
-@pytest.mark.parametrize(("times_s", "count"), [([95], 1), ([35, 95], 0)])
-def test_action_of_a_busy_service_is_compared_with_the_whole_baseline(
-    monkeypatch, times_s, count
-):
-    monkeypatch.setattr(log_changes, "MAX_RECORDS", 30)
-    logs = (
-        logged(_RELOAD, times_s, severity=INFO),
-        logged("served", TIMES, severity=INFO),
-    )
-
-    assert len(examine(slowdown(), logs=logs).reasons) == count

@@ -83,7 +83,6 @@ def test_incident_has_summary_path_and_examples():
         during(100, 101, query=900),
         during(100, 220, version="2"),
         during(100, 220, query=14),
-        during(100, 140, route="GET /export", query=900),
         during(100, 180, is_sent=False),
         during(100, 220, is_sent=False),
         during(0, 220, query_fails=True),

@@ -69,8 +69,8 @@ def test_failures_around_a_stall_do_not_explain_it():
 def test_passed_checks_separate_the_faults_of_a_peer():
     network = Network()
     network.task("bob", 1)
-    network.check("bob", range(100, 140, 2), _LOSS)
-    network.check("bob", range(140, 160, 2))
+    network.check("bob", range(80, 120, 2), _LOSS)
+    network.check("bob", range(120, 160, 2))
     network.check("bob", range(160, 200, 2), _CRASH)
 
     incidents = network.incidents(210)
@@ -79,6 +79,18 @@ def test_passed_checks_separate_the_faults_of_a_peer():
         "bob has been disconnected for 38 s: it crashed.",
         "bob was losing packets for 38 s: it resent packets.",
     ]
+
+
+def test_peer_that_fails_again_at_once_has_one_incident():
+    network = Network()
+    network.task("bob", 1)
+    network.check("bob", range(100, 140, 2), _LOSS)
+    network.check("bob", range(140, 160, 2))
+    network.check("bob", range(160, 200, 2), _CRASH)
+
+    [incident] = network.incidents(210)
+
+    assert "disconnected" in incident["summary"]
 
 
 def test_stray_failure_after_a_fault_is_no_further_incident():

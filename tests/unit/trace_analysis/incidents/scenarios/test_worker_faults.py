@@ -293,10 +293,6 @@ def test_logs_of_a_sender_may_precede_the_sampled_failures_of_its_jobs(weight, c
     assert len(spans.incidents(1_000, logs=[logs])) == count
 
 
-def test_workers_that_are_slow_while_they_catch_up_are_no_further_incident():
-    assert mechanism(_only(_stop(drain_s=60, slowdown_s=0.6))) == "stopped"
-
-
 def test_job_that_occupies_the_workers_is_the_reason_of_their_backlog():
     spans, free_s = Jobs(), 0
     for at_s in _TIMES:

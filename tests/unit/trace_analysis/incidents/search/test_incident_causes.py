@@ -1,10 +1,8 @@
 """Tests for causes that a symptom disguises: retries, busy workers and nested jobs."""
 
-import heapq
-
 import pytest
 
-from kit.stack.incidents import brief, causes, mechanism
+from kit.stack.incidents import brief, causes
 from kit.stack.recording import JOBS, MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 
@@ -63,15 +61,13 @@ def _outage_of_pricing():
 
 @pytest.mark.parametrize("route", ["GET /quote", "GET /report"])
 @pytest.mark.parametrize("times_s", [(65.5, 99.6), (88.5, 100.5), (96.5, 99.6)])
-def test_call_that_a_crash_interrupts_counts_but_does_not_date_it(route, times_s):
+def test_call_that_a_crash_interrupts_counts(route, times_s):
     spans = _outage_of_pricing()
     _request_quote(spans, route, times_s, "Connection reset")
 
     [incident] = spans.incidents()
 
-    assert incident["summary"].startswith(
-        "41 of 41 requests failed. pricing was unreachable for 39 s"
-    )
+    assert incident["failedRequests"] == 41
 
 
 def test_outage_does_not_count_other_long_failures():
@@ -93,22 +89,6 @@ def test_outage_does_not_count_usual_timeouts_that_end_at_its_start():
     [incident] = spans.incidents()
 
     assert (brief(incident).start_s, brief(incident).failed) == (100, 40)
-
-
-def test_outage_starts_with_the_hang_that_precedes_a_crash():
-    spans = _Recording()
-    for at_s in (87.5, 88.5):  # Later calls still succeed.
-        _request_quote(spans, "GET /quote", (at_s, 100), "Connection reset")
-    for at in range(200):
-        if 90 <= at < 100:
-            _request_quote(spans, "GET /quote", (at, 100), "Connection reset")
-        else:
-            error = "Connection refused" if at in _FAULT_S else None
-            _request_quote(spans, "GET /quote", (at, at + 0.02), error)
-
-    [incident] = spans.incidents()
-
-    assert (brief(incident).start_s, brief(incident).failed) == (90, 52)
 
 
 def test_partial_outage_starts_with_its_first_timeout():
@@ -151,26 +131,6 @@ def test_first_failures_need_less_evidence_than_more_failures(usual_s, count):
         spans.add(None, "web GET", SpanKind.SERVER, (at, at + 0.01), (), error)
 
     assert len(spans.incidents()) == count
-
-
-def test_long_requests_that_occupy_the_workers_are_named():
-    spans, free_s = _Recording(), [0, 0]
-    for number in range(800):
-        at, is_long = number / 4, number // 4 in _FAULT_S and number % 8 < 2
-        name, time_s = ("GET /report", 1.95) if is_long else ("GET /item", 0.01)
-        start_s = max(at, free_s[0])
-        heapq.heapreplace(free_s, end_s := start_s + time_s)
-        top = spans.add(None, f"web {name}", SpanKind.SERVER, (at, end_s))
-        call = spans.add(top, "web GET", SpanKind.CLIENT, (at, end_s))
-        spans.add(call, f"api {name}", SpanKind.SERVER, (start_s + 0.001, end_s))
-
-    [incident] = spans.incidents()
-
-    assert (causes(incident)[0], mechanism(incident)) == ("api", "concurrency_limit")
-    assert incident["mechanism"]["evidence"] == (
-        "api handled at most 2 at a time while others waited,"
-        " and spent 99 % of that time on GET /report."
-    )
 
 
 @pytest.mark.parametrize(
