@@ -57,6 +57,10 @@ class Laboratory:
         self.script = b""
         self.max_total = 10**7
 
+    def launcher(self, _name: str) -> list[str]:
+        """Return the command that runs Python for a peer."""
+        return [sys.executable]
+
     def start(self, name: str) -> None:
         own = self.directory / name
         command = [
@@ -87,7 +91,7 @@ class Laboratory:
             (own / "peer.json").write_text(json.dumps(self.settings[name]))
         with (own / "log").open("a") as log:
             self.processes[name] = process = subprocess.Popen(
-                [sys.executable, *map(str, command)],
+                [*self.launcher(name), *map(str, command)],
                 stdout=subprocess.PIPE,
                 stderr=log,
                 # Linux divides CPU time among sessions, and each peer stands for a host.
