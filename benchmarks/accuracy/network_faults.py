@@ -187,13 +187,13 @@ class Laboratory:
                 jobs.append(pool.submit(self.run_job, module, inputs))
 
     @contextmanager
-    def slow(self, name: str):
+    def slow(self, name: str, pause_s: float = 0.45):
         stop = threading.Event()
 
         def throttle() -> None:
             while not stop.wait(0.05):
                 self.send(name, signal.SIGSTOP)
-                time.sleep(0.45)
+                time.sleep(pause_s)
                 self.send(name, signal.SIGCONT)
 
         thread = threading.Thread(target=throttle, daemon=True)

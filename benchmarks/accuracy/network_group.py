@@ -24,15 +24,16 @@ from zerostate.node.group.template import PeerOptions, member_config, owner_conf
 from zerostate.node.storage.data_dir import IDENTITY_NAME
 from zerostate.node.storage.identity import load_or_create
 
-REQUESTERS = ["requester-a", "requester-b"]
+MODULES = {"requester-a": "sha256_phases.wasm", "requester-b": "word_count.wasm"}
+REQUESTERS = list(MODULES)
 EXECUTORS = 9
 PEER_PORT = 4101
 OTLP_PORT = 4318
 
-JOB_TASKS = 10
-JOB_INTERVAL_S = 16
-"""The mean for each requester. It keeps the packed recording below 4 MB."""
-MAX_JOBS = 3
+JOB_INTERVAL_S = 1.85
+"""The mean for each requester. After 2 s without a task, it would form a new guild, which
+costs more CPU time and spans than the tasks do."""
+MAX_JOBS = 12
 """A longer backlog after an outage would overload the machine that all peers share."""
 
 
@@ -90,18 +91,13 @@ class Group(Laboratory):
         return tomllib.loads(text) | own
 
     def submit_jobs(self, requester: str, seed: float, stop: threading.Event) -> None:
-        """Start jobs at irregular intervals. Each requester has its own program."""
+        """Start jobs of one task at irregular intervals. Each requester has its own program."""
         chance, running = random.Random(seed), []
-        while not stop.wait(JOB_INTERVAL_S * chance.uniform(0.7, 1.3)):
-            sizes = [chance.randrange(2_000, 6_000) for _ in range(JOB_TASKS)]
-            if requester == REQUESTERS[0]:
-                script = b"let s = 0; for (let i = 0; i < %d; i++) s += i; print(s)"
-                work = "javascript.wasm", [script % (50 * size) for size in sizes]
-            else:
-                work = "word_count.wasm", [b"word " * size for size in sizes]
+        while not stop.wait(JOB_INTERVAL_S * chance.uniform(0.95, 1.05)):
+            inputs = [b"word " * chance.randrange(2_000, 6_000)]
             running = [each for each in running if each.is_alive()]
             if len(running) < MAX_JOBS:
-                arguments = requester, *work
+                arguments = requester, MODULES[requester], inputs
                 running.append(threading.Thread(target=self._log_job, args=arguments))
                 running[-1].start()
 
@@ -145,13 +141,23 @@ class Group(Laboratory):
         yield
         subprocess.run([*inside, "umount", library], check=True)
 
+    @contextmanager
+    def banned(self, name: str, other: str) -> Iterator[None]:
+        """Separate two peers. A firewall would not, because they also meet at the relay."""
+        node = [Path(sys.executable).with_name("zerostate"), "node"]
+        peer = [self.ids[other], "--node", self.directory / name / "data"]
+        subprocess.run([*node, "ban", *peer, "--for", "3600"], check=True)
+        yield
+        subprocess.run([*node, "unban", *peer], check=True)
+
     def fault(self, kind: str, names: list[str]) -> AbstractContextManager[None]:
         impaired = self.network.impaired
         faults = {
             "slow_link": lambda: impaired(names, delay_s=0.4),
             "slow_requester_link": lambda: impaired(names, delay_s=0.3),
             "lossy_link": lambda: impaired(names, loss_ratio=0.2),
-            "partition": lambda: impaired(names[:1], towards=names[1], loss_ratio=1),
+            "ban": lambda: self.banned(*names),
+            "slow": lambda: self.slow(names[0], pause_s=0.95),
             "two_offline": lambda: impaired(names, loss_ratio=1),
             "sandbox": lambda: self.broken_sandbox(names[0]),
         }

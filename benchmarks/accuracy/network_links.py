@@ -87,12 +87,10 @@ class Network:
         self,
         names: list[str],
         *,
-        towards: str | None = None,
         delay_s: float = 0,
         loss_ratio: float = 0,
     ) -> Iterator[None]:
-        """Impair both directions between hosts and another one, or all others."""
-        other = self.addresses[towards] if towards else "all"
+        """Impair both directions of the links of some hosts."""
         stop = threading.Event()
         thread = threading.Thread(
             target=self._forward, args=(delay_s, loss_ratio, stop), daemon=True
@@ -102,8 +100,8 @@ class Network:
             cleanup.callback(thread.join)
             cleanup.callback(stop.set)
             for address in map(self.addresses.get, names):
-                for ends in (f"{address} to {other}", f"{other} to {address}"):
-                    rule = f"priority 2 from {ends} lookup {IMPAIRED_TABLE}"
+                for ends in (f"from {address}", f"to {address}"):
+                    rule = f"priority 2 {ends} lookup {IMPAIRED_TABLE}"
                     ip(f"rule add {rule}")
                     cleanup.callback(ip, f"rule delete {rule}")
             yield

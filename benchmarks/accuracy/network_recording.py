@@ -22,8 +22,9 @@ from benchmarks.accuracy.network_group import OTLP_PORT, REQUESTERS, Group
 from benchmarks.accuracy.network_links import on_host
 from benchmarks.accuracy.real_applications.receiver import receiving, write_exports
 
+COLD_START_S = 30
 DELAY_FACTOR = 2
-MIN_DELAY_S = 1
+MIN_DELAY_S = 0.5
 """A result is delayed if it exceeds the median healthy job by that factor and by this time."""
 
 GONE = "disconnect|unreachable|unresponsive|offline|lost|not respond"
@@ -37,7 +38,7 @@ FAULTS = {
     ),
     "suspended": ("{0} is frozen.", "suspended|frozen|unresponsive|not respond", GONE),
     "slow": (
-        "{0} runs for 50 ms in every 500 ms.",
+        "{0} runs for 50 ms per second.",
         "^(?!.*as fast as before).*(slow|throttl|starved|CPU)",
         "slow",
     ),
@@ -57,10 +58,10 @@ FAULTS = {
         "packet|retransmi",
         f"{SLOW_LINK}|slow|{GONE}",
     ),
-    "partition": (
-        "A firewall drops all packets between {0} and {1}.",
-        f"{GONE}|partition|cut off",
-        "relay",
+    "ban": (
+        "{0} bans {1} by mistake, and keeps working for the other requester.",
+        f"{GONE}|\\bban|denied|reject|cut off",
+        "no shutdown",
     ),
     "two_offline": (
         "{0} and {1} lose their network at once.",
@@ -84,18 +85,15 @@ Json = dict[str, Any]
 
 
 def plan(group: Group) -> list[tuple[str, list[str]]]:
-    """Return the faults with their peers. Each executor is the place of one fault."""
+    """Return the faults with their peers. Faults of one executor have different places."""
     chance = group.random
-    separated = chance.choice(group.direct)
-    others = [each for each in group.executors if each != separated]
-    chance.shuffle(others)
-    places = {
-        "partition": [separated, chance.choice(REQUESTERS)],
-        "two_offline": [others.pop(), others.pop()],
-        "relay": ["owner"],
-        "slow_requester_link": [chance.choice(REQUESTERS)],
-    }
-    faults = [(kind, places.get(kind) or [others.pop()]) for kind in FAULTS]
+    executors = chance.sample(group.executors, len(group.executors))
+    places = {"relay": ["owner"], "slow_requester_link": [chance.choice(REQUESTERS)]}
+    places |= {"ban": [executors.pop(), chance.choice(REQUESTERS)]}
+    # An executor that has failed tasks may get no more, but a slow link fails none.
+    places |= {"two_offline": [executors.pop(), executors[-1]]}
+    places |= {"slow_link": [executors.pop()]}
+    faults = [(kind, places.get(kind) or [executors.pop()]) for kind in FAULTS]
     chance.shuffle(faults)
     return faults
 
@@ -167,11 +165,19 @@ def record(directory: Path, arguments: argparse.Namespace) -> None:
             with on_host(name):
                 received.append(cleanup.enter_context(receiving(OTLP_PORT)))
         cleanup.callback(group.stop_all)
+        start_s = time.time()
         group.start_all()
+        cold_start = {
+            "description": "An accidental overload: all peers start and compile on one machine.",
+            "start": start_s,
+            "end": time.time() + COLD_START_S,
+        }
         cleanup.callback(stop.set)
         for name in REQUESTERS:
             options = name, group.random.random(), stop
-            threading.Thread(target=group.submit_jobs, args=options).start()
+            threading.Thread(
+                target=group.submit_jobs, args=options, daemon=True
+            ).start()
         # An interrupted recording keeps the faults that it has completed.
         try:
             for injection in play(group, arguments):
@@ -183,7 +189,7 @@ def record(directory: Path, arguments: argparse.Namespace) -> None:
             prefix = directory / f"group-{arguments.seed}"
             files = write_exports(exports, prefix)
             incidents = labels(injections, group.jobs, group.ids)
-            document = files | {"incidents": incidents, "benign": []}
+            document = files | {"incidents": incidents, "benign": [cold_start]}
             Path(f"{prefix}-labels.json").write_text(json.dumps(document, indent=1))
 
 
