@@ -17,9 +17,9 @@ from pathlib import Path
 
 from benchmarks.accuracy.real_applications.installation import install
 from benchmarks.accuracy.real_applications.recording import record
-from benchmarks.accuracy.real_applications.schedule import plan
+from benchmarks.accuracy.real_applications.schedule import GAP_S, plan, regular_plan
 
-APPLICATIONS = ("wagtail", "directus", "kinto", "ihatemoney")
+APPLICATIONS = ("wagtail", "directus", "kinto", "ihatemoney", "superset")
 BUILD_DIR = Path(__file__).parents[2] / "build/real-applications"
 
 
@@ -35,6 +35,13 @@ def main() -> None:
         default=0,
         metavar="RATIO",
         help="add a noisy neighbour with this average share of all cores, such as 0.1",
+    )
+    parser.add_argument(
+        "--pace",
+        type=int,
+        nargs=3,
+        metavar=("BASELINE", "FAULT", "GAP"),
+        help="use these durations in seconds, and omit the harmless events",
     )
     parser.add_argument("--build-dir", type=Path, default=BUILD_DIR)
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
@@ -54,9 +61,11 @@ def main() -> None:
 
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    selection, pace_s = (application.faults, arguments.faults, seed), arguments.pace
     record(
         application,
-        plan(application.faults, arguments.faults, seed),
+        regular_plan(*selection, pace_s) if pace_s else plan(*selection),
+        gap_s=pace_s[-1] if pace_s else GAP_S,
         seed=seed,
         neighbour_cpu_ratio=arguments.neighbour,
         build_dir=build_dir,

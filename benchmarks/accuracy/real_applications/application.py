@@ -61,12 +61,18 @@ class Application:
     worker_command: str | None = None
     queue_age_query: str | None = None
     """SQL that returns the age of the oldest waiting job in seconds."""
+    jobs_query: str | None = None
+    """SQL that returns each job's creation time, its duration from then, and whether it failed."""
+    scheduler_command: str | None = None
+    tracer_command: str | None = None
+    """A replacement for `zerostate run`."""
     variables: Mapping[str, str] = field(default_factory=dict)
     populate: Callable[[Callable[[Route], None]], None] | None = None
     """A function that creates content by passing requests to its argument."""
     health_path: str
     headers: Mapping[str, str]
     routes: Sequence[Route]
+    requests_per_s: float = 1
 
     faults: Sequence[str]
     """The names of the applicable faults in `faults.FAULTS`."""

@@ -19,7 +19,7 @@ from benchmarks.accuracy.real_applications.application import (
 )
 from benchmarks.accuracy.real_applications.infrastructure import Cache, Database, Proxy
 from benchmarks.accuracy.real_applications.processes import Process
-from benchmarks.accuracy.real_applications.traffic import repeating, send
+from benchmarks.accuracy.real_applications.traffic import Result, repeating, send
 
 FIRST_PORT = 9000
 RESTART_INTERVAL_S = 15
@@ -56,6 +56,7 @@ class Deployment:
         self.cache = Cache(tools_dir, log_dir)
         self.replicas: list[Process] = []
         self.worker: Process | None = None
+        self._scheduler: Process | None = None
         self._proxy = Proxy(run_dir / "proxy", tools_dir, log_dir)
         self._cleanup = cleanup
         self._installation_dir = build_dir / application.name
@@ -81,6 +82,8 @@ class Deployment:
                 check=True,
             )
         self.release()
+        if command := self.application.scheduler_command:
+            self._scheduler = self._start(f"{self.application.name}-scheduler", command)
         if self.application.populate:
             self.application.populate(self._require)
         self.database.execute("ANALYZE")
@@ -115,8 +118,19 @@ class Deployment:
         except subprocess.CalledProcessError:
             return 0
 
+    def job_results(self, start_s: float, end_s: float) -> list[Result]:
+        """Return the application's own account of the jobs created in a period."""
+        if not self.application.jobs_query:
+            return []
+        rows = self.database.execute(self.application.jobs_query).splitlines()
+        jobs = [
+            Result("job", float(created_s), float(duration_s), is_failed == "t")
+            for created_s, duration_s, is_failed in (row.split("|") for row in rows)
+        ]
+        return [job for job in jobs if start_s <= job.start_s <= end_s]
+
     def _restart_crashed(self) -> None:
-        for process in filter(None, [*self.replicas, self.worker]):
+        for process in filter(None, [*self.replicas, self.worker, self._scheduler]):
             process.restart_if_crashed()
 
     def _write_site(self, edit: Edit | None) -> None:
@@ -128,7 +142,9 @@ class Deployment:
 
     def _start(self, service: str, command: str, port: int = 0) -> Process:
         arguments = shlex.split(self._expand(command, port))
-        if self.application.is_python:
+        if tracer := self.application.tracer_command:
+            arguments = [*shlex.split(tracer), *arguments]
+        elif self.application.is_python:
             zerostate = Path(sys.executable).with_name("zerostate")
             arguments = [zerostate, "run", "--no-root-span", *arguments]
         resource = {

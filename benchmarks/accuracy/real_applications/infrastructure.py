@@ -63,7 +63,7 @@ class Database(RelayedServer):
         super().__init__(process, Relay(DATABASE_PORT, DIRECT_DATABASE_PORT))
 
     def create(self) -> None:
-        self.execute("CREATE ROLE app LOGIN PASSWORD 'app'", "postgres")
+        self.execute("CREATE ROLE app LOGIN CREATEDB PASSWORD 'app'", "postgres")
         self.execute("CREATE DATABASE app OWNER app", "postgres")
 
     def execute(self, statement: str, database: str = "app") -> str:
@@ -71,8 +71,8 @@ class Database(RelayedServer):
         return subprocess.check_output(command, text=True, stderr=subprocess.PIPE)
 
     @contextmanager
-    def open_transaction(self, statement: str) -> Iterator[None]:
-        command = [*self._psql, "app"]
+    def open_transaction(self, statement: str, database: str = "app") -> Iterator[None]:
+        command = [*self._psql, database]
         with subprocess.Popen(command, stdin=subprocess.PIPE, text=True) as session:
             print(f"BEGIN; {statement};", file=session.stdin, flush=True)
             yield

@@ -38,11 +38,12 @@ def record(
     neighbour_cpu_ratio: float,
     build_dir: Path,
     prefix: Path,
+    gap_s: int = GAP_S,
 ) -> None:
     """Write the files `PREFIX-*`. An interrupted run saves its completed events."""
     log_dir = Path(f"{prefix}-output")
     total_s = (
-        max((step.offset_s + step.duration_s for step in steps), default=0) + GAP_S
+        max((step.offset_s + step.duration_s for step in steps), default=0) + gap_s
     )
     cores = len(os.sched_getaffinity(0))
     neighbour = Neighbour(plan_bursts(total_s, neighbour_cpu_ratio, cores, seed))
@@ -54,14 +55,18 @@ def record(
         traffic.warm_up()
         time.sleep(FLUSH_S)
         exports.clear()
-        events, origin_s = [], time.monotonic()
+        events, origin_s, start_s = [], time.monotonic(), time.time()
         print(f"{time.strftime('%X')} The baseline starts.", flush=True)
         try:
             with traffic.running(), neighbour.running():
                 for step in steps:
                     time.sleep(max(0, origin_s + step.offset_s - time.monotonic()))
                     events.append(_perform(step, deployment, traffic))
-                time.sleep(GAP_S)
+                time.sleep(gap_s)
+                # The newest jobs may still be running.
+                traffic.results += deployment.job_results(
+                    start_s, time.time() - FLUSH_S
+                )
         finally:
             _save(
                 prefix, list(exports), events, list(traffic.results), neighbour.bursts

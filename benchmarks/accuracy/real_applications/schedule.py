@@ -40,6 +40,20 @@ def plan(faults: Sequence[str], count: int, seed: int) -> list[Step]:
     return steps
 
 
+def regular_plan(
+    faults: Sequence[str], count: int, seed: int, pace_s: Sequence[int]
+) -> list[Step]:
+    """Return `count` faults without harmless events.
+
+    `pace_s` has the durations of the baseline, of a fault and of the gap after it.
+    """
+    baseline_s, fault_s, gap_s = pace_s
+    return [
+        Step(fault, baseline_s + index * (fault_s + gap_s), fault_s)
+        for index, fault in enumerate(_draw(faults, count, random.Random(seed)))
+    ]
+
+
 def _draw(kinds: Sequence[str], count: int, rng: random.Random) -> list[str]:
     drawn = []
     while len(drawn) < count:

@@ -120,7 +120,8 @@ class Traffic:
         return repeating(lambda: send(route, headers), lambda: CRAWLER_DELAY_S)
 
     def _time_to_next_visit_s(self) -> float:
-        return self._random.expovariate(VISITS_PER_S * self.rate_ratio)
+        visits_per_s = VISITS_PER_S * self._application.requests_per_s
+        return self._random.expovariate(visits_per_s * self.rate_ratio)
 
     def _start_visit(self) -> None:
         if not self.is_paused:
