@@ -59,6 +59,7 @@ class Application:
     web_command: str
     replicas: int = 1
     worker_command: str | None = None
+    releases_restart_worker: bool = True
     queue_age_query: str | None = None
     """SQL that returns the age of the oldest waiting job in seconds."""
     jobs_query: str | None = None

@@ -107,6 +107,8 @@ class Deployment:
         for process in previous:
             process.stop()
         if self.worker:
+            if not application.releases_restart_worker:
+                return
             self.worker.stop()
         if command := application.worker_command:
             self.worker = self._start(application.worker_name, command)

@@ -64,9 +64,8 @@ def record(
                     events.append(_perform(step, deployment, traffic))
                 time.sleep(gap_s)
                 # The newest jobs may still be running.
-                traffic.results += deployment.job_results(
-                    start_s, time.time() - FLUSH_S
-                )
+                jobs = deployment.job_results(start_s, time.time() - FLUSH_S)
+                traffic.results += _accepted(jobs, list(traffic.results))
         finally:
             _save(
                 prefix, list(exports), events, list(traffic.results), neighbour.bursts
@@ -86,6 +85,17 @@ def deployed(
         )
         deployment.start()
         yield deployment
+
+
+def _accepted(jobs: list[Result], requests: list[Result]) -> list[Result]:
+    """Omit the jobs that could not be enqueued, because their requests already count."""
+    rejections = [r for r in requests if r.is_failed and r.route.startswith("POST")]
+    return [
+        job
+        for job in jobs
+        if not job.is_failed
+        or not any(0 <= job.start_s - r.start_s <= r.duration_s for r in rejections)
+    ]
 
 
 def _perform(step: Step, deployment: Deployment, traffic: Traffic) -> Event:

@@ -13,11 +13,9 @@ API = "/api/v1"
 CELERY = "celery --app superset.tasks.celery_app:app"
 SECRET_KEY = b"laboratory" * 4
 WAREHOUSE_URL = "postgresql+psycopg2://app:app@127.0.0.1:5432/warehouse"
-# A query that could not be enqueued already counts as a failed request.
 JOBS_QUERY = (
     "SELECT start_time / 1000, coalesce(end_time - start_time, 0) / 1000,"
     " status <> 'success' FROM query"
-    " WHERE coalesce(error_message, '') NOT LIKE 'Failed to start remote query%'"
 )
 
 
@@ -96,6 +94,7 @@ APPLICATION = Application(
     " --keep-alive 120 superset.app:create_app()",
     worker_command=f"{CELERY} worker --concurrency 2 --loglevel INFO --hostname worker@laboratory"
     " --without-gossip --without-mingle --without-heartbeat",
+    releases_restart_worker=False,
     scheduler_command=f"{CELERY} beat --loglevel INFO",
     tracer_command="opentelemetry-instrument",
     jobs_query=JOBS_QUERY,
@@ -104,7 +103,7 @@ APPLICATION = Application(
     health_path="/health",
     headers={"Authorization": f"Bearer {_access_token()}"},
     routes=ROUTES,
-    requests_per_s=2.4,
+    requests_per_s=2.2,
     faults=(
         "table_lock",
         "read_only_database",
