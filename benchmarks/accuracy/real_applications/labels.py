@@ -54,6 +54,11 @@ def label_events(
             continue
         during = list(filter(event.covers, results))
         evidence = _excess(failed, during, healthy) | _excess(slow, during, healthy)
+        # Among all results, the requests would hide a fault that harms only jobs.
+        if jobs := [each for each in healthy if each.is_job]:
+            jobs_during = [each for each in during if each.is_job]
+            evidence |= _excess(failed, jobs_during, jobs)
+            evidence |= _excess(slow, jobs_during, jobs)
         if not evidence:
             description = f"accidental: no measurable effect. {description}"
             benign.append(_period(event.start_s, event.end_s, description))

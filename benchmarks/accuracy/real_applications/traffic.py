@@ -45,6 +45,10 @@ class Result:
     is_probe: bool = False
     """Whether it is a check of health or of the queue, and not a visitor's request."""
 
+    @property
+    def is_job(self) -> bool:
+        return self.route == "job" and not self.is_probe
+
 
 def send(
     route: Route, headers: Mapping[str, str], port: int = PROXY_PORT, item: int = 1
