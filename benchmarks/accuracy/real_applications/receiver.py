@@ -14,6 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import DecodeError
 from opentelemetry.proto.logs.v1.logs_pb2 import LogsData
 from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData
 from opentelemetry.proto.trace.v1.trace_pb2 import TracesData
@@ -83,10 +84,20 @@ def receiving(port: int = OTLP_PORT) -> Iterator[list[Export]]:
 
 
 def write_exports(exports: list[Export], prefix: Path) -> dict:
-    """Write a file per signal and each line's arrival time; return the file names."""
+    """Write a file per signal and each line's arrival time; return the file names.
+
+    An export that cannot be decoded is omitted, and saved as `PREFIX-invalid-N.bin`.
+    """
     by_signal = defaultdict(list)
-    for export in exports:
-        by_signal[export.signal].append(export)
+    for index, export in enumerate(exports):
+        try:
+            MESSAGES[export.signal].FromString(export.body)
+        except DecodeError as error:
+            invalid_path = Path(f"{prefix}-invalid-{index}.bin")
+            invalid_path.write_bytes(export.body)
+            print(f"{invalid_path} is omitted: {error}")
+        else:
+            by_signal[export.signal].append(export)
     names, arrivals_s = {}, {}
     for signal, requests in by_signal.items():
         path = Path(f"{prefix}-{signal}.jsonl.gz")
