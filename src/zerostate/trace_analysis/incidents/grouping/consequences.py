@@ -1,7 +1,7 @@
 """The rules that attach consequences, such as a backlog or a slow recovery, to the fault behind them."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Container, Iterator, Sequence
 
 import numpy as np
 
@@ -35,43 +35,53 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 
 def attach_consequences(timeline: Timeline, faults: Sequence[Fault]) -> list[Fault]:
     """Nest each fault under the one that caused it, and return the root causes."""
-    callers = defaultdict(set)
-    for series in timeline.series:
-        if series.signal is Signal.TRANSIT:
-            callers[series.subsystem].add(series.service)
-
-    def waiting_for(fault: Fault) -> set[str]:
-        services = [each.series.service for each in fault.symptoms] + [fault.server]
-        for service in services:
-            services += callers[service].difference(services)
-        return set(services)
-
-    waiting = {fault: waiting_for(fault) for fault in faults}
+    waiting = dict(zip(faults, _waiting_services(timeline, faults), strict=True))
     spans_s = {fault: (fault.start_s, fault.end_s) for fault in faults}
 
     def is_consequence(cause: Fault, fault: Fault) -> bool:
         start_s, end_s = spans_s[cause]
-        if (
-            cause.server == fault.server
-            or fault.start_s > end_s + ONSET_S / 2
-            or cause in fault.with_explained()
-        ):
+        if fault.start_s > end_s + ONSET_S / 2 or cause in fault.with_explained():
             return False
         is_later = fault.start_s >= start_s - ONSET_S - _uncertainty_s(fault)
         if is_later and _explains(timeline, cause, fault, waiting[cause]):
             return True
         return cause.is_backlog and _accompanies_backlog(timeline, cause, fault)
 
-    tops = []
-    for fault in sorted(faults, key=lambda each: -each.start_s):
-        causes = [cause for cause in faults if is_consequence(cause, fault)]
-        if causes:
-            min(causes, key=lambda c: abs(c.start_s - fault.start_s)).explained.append(
-                fault
-            )
-        else:
-            tops.append(fault)
-    return tops
+    def roots_after(among: Sequence[Fault], nested: Container[Fault]) -> list[Fault]:
+        roots = []
+        for fault in among:
+            causes = [
+                cause
+                for cause in faults
+                if (cause in nested or cause.server != fault.server)
+                and is_consequence(cause, fault)
+            ]
+            if causes:
+                nearest = min(causes, key=lambda e: abs(e.start_s - fault.start_s))
+                nearest.explained.append(fault)
+            else:
+                roots.append(fault)
+        return roots
+
+    # The lifecycle joins the faults of one subsystem, but it sees none that is a consequence.
+    roots = roots_after(sorted(faults, key=lambda each: -each.start_s), ())
+    nested = set(faults).difference(roots)
+    return roots_after(roots, nested) if nested else roots
+
+
+def _waiting_services(
+    timeline: Timeline, faults: Sequence[Fault]
+) -> Iterator[set[str]]:
+    """Yield the services that each fault affects, with their direct and indirect callers."""
+    callers = defaultdict(set)
+    for series in timeline.series:
+        if series.signal is Signal.TRANSIT:
+            callers[series.subsystem].add(series.service)
+    for fault in faults:
+        services = [each.series.service for each in fault.symptoms] + [fault.server]
+        for service in services:
+            services += callers[service].difference(services)
+        yield set(services)
 
 
 def _uncertainty_s(fault: Fault) -> float:
@@ -89,11 +99,11 @@ def _explains(
 ) -> bool:
     """Return whether the slow, failed or missing requests in `fault` result from the fault `cause`.
 
-    `waiting` has the services that `cause` affects, with their direct and indirect callers.
+    `waiting` is the result of `_waiting_services` for `cause`.
     """
     first = fault.symptoms[0]
     if cause.is_silence:
-        return False
+        return fault.is_silence and _stopped_together(cause, fault)
     if fault.is_silence:
         return _explains_silence(timeline, cause, fault, waiting)
     if first.series.signal is Signal.QUEUE:
@@ -181,6 +191,8 @@ def _explains_peer(
         return False
     if fault.symptoms[0].series.signal is not Signal.CALL:
         return _is_side_effect(timeline, cause, fault, waiting)
+    if _stopped_together(cause, fault):
+        return True
     starts_s = cause.loss.rows["start_s"]
     is_meanwhile = (starts_s >= fault.start_s) & (starts_s <= fault.end_s)
     return (
@@ -323,3 +335,14 @@ def _connected(timeline: Timeline, names: set[str]) -> set[str]:
         found.update(*linked)
         edges -= linked
     return found
+
+
+@rule
+def _stopped_together(cause: Fault, fault: Fault) -> bool:
+    """Return whether two subsystems stopped in the same way at once, and `cause` has the surer start."""
+    uncertainty_s = _uncertainty_s(fault)
+    return (
+        cause.way == fault.way
+        and _uncertainty_s(cause) <= uncertainty_s
+        and abs(fault.start_s - cause.start_s) <= ONSET_S / 2 + uncertainty_s
+    )

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final, Self
 
+from zerostate.trace_analysis.incidents.grouping.periods import recovery_s
 from zerostate.trace_analysis.incidents.impact.losses import Loss, rare_routes
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, makes_more_calls
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -16,7 +17,6 @@ from zerostate.trace_analysis.incidents.search.suspect import (
     SuspectedCause,
 )
 from zerostate.trace_analysis.incidents.shared.thresholds import (
-    AFTERMATH_S,
     MIN_BASELINE,
     ONSET_S,
     STALL_S,
@@ -133,11 +133,16 @@ class Fault:
     def is_backlog(self) -> bool:
         return all(each.series.signal is Signal.QUEUE for each in self.symptoms)
 
+    @cached_property
+    def way(self) -> tuple[Effect, str]:
+        """How its requests suffer: the effect, and the template of the error if there is one."""
+        return self.loss.effect, self.loss.error(self.timeline)
+
     def is_within(self, cause: "Fault") -> bool:
         """Return whether this fault lies within the time of `cause`, plus a time for recovery."""
         return (
             self.start_s >= cause.start_s - ONSET_S
-            and self.end_s <= cause.end_s + max(AFTERMATH_S, cause.loss.delay_s)
+            and self.end_s <= cause.end_s + recovery_s(cause.loss.delay_s)
         )
 
     def has(self, mechanism: Mechanism) -> bool:

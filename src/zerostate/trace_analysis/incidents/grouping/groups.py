@@ -126,6 +126,6 @@ def _begin_together(timeline: Timeline, fault: Fault, new: Fault) -> bool:
     if not is_alike and fault.periods.isdisjoint(new.periods):
         return False
     one, other = fault.loss.core, new.loss.core
-    if (one.effect, one.error(timeline)) == (other.effect, other.error(timeline)):
+    if fault.way == new.way:
         return one.begins_with(timeline, other)
     return abs(one.start_s - other.start_s) <= ONSET_S

@@ -37,9 +37,11 @@ from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, Effect
 from zerostate.trace_analysis.incidents.shared.decisions import note, rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
+    AFTERMATH_S,
     HARM_RATIO,
     MIN_AFFECTED,
     MINOR_RATIO,
+    ONSET_S,
     QUIET_S,
     STEP_S,
 )
@@ -298,9 +300,12 @@ def _is_step(
 ) -> bool:
     """Return whether severe harm (`peak`) and adjacent milder harm (`valley`) are separate periods.
 
-    They are if the difference is large and abrupt.
+    They are if the difference is large and abrupt, and the milder part is not just an onset or a
+    recovery.
     """
     if not len(valley.abnormal) or not _is_worse(peak, valley):
+        return False
+    if _is_onset_or_recovery(peak, valley):
         return False
     lead_s = peak.requests["start_s"][0] - valley.abnormal["start_s"][0]
     # A long mild stretch would dilute the first seconds of the fault that ends it.
@@ -323,6 +328,25 @@ def _is_step(
     else:
         peak, valley = peak[-count:], valley[:count]
     return peak.per_request >= HARM_RATIO * valley.per_request
+
+
+@rule
+def _is_onset_or_recovery(peak: Harm, valley: Harm) -> bool:
+    """Return whether mild harm (`valley`) is only the start or the end of severe harm (`peak`).
+
+    A fault takes a moment to build up, and the requests that it held up need time to drain.
+    """
+    first_s, last_s = valley.abnormal["start_s"][[0, -1]]
+    lead_s = peak.requests["start_s"][0] - first_s
+    lag_s = last_s - peak.abnormal["end_s"].max()
+    is_draining = valley.requests["is_harmed"].sum() >= MIN_AFFECTED
+    max_lag_s = recovery_s(peak.level_s) if is_draining else ONSET_S
+    return bool(lead_s <= ONSET_S and lag_s <= max_lag_s)
+
+
+def recovery_s(delay_s: float) -> float:
+    """Return how long a service may stay slow after its requests have waited for a time."""
+    return max(AFTERMATH_S, delay_s)
 
 
 def _is_worse(one: Harm, other: Harm) -> bool:

@@ -183,11 +183,14 @@ def _continues(last: Episode, end_s: float, later: Incident) -> bool:
     )
     if pause_s > max(thresholds.RECURRENCE_S, IDLE_GAPS * gap_s):
         return False
+    has_same_reason = pause_s <= QUIET_S and bool(
+        _reasons_of(last) & _reasons_of(episode)
+    )
     if episode.is_minor is not last.is_minor:
         # Nothing mild dates or prolongs something severe.
-        return episode.is_minor and later.end_s <= end_s + QUIET_S
+        return episode.is_minor and (has_same_reason or later.end_s <= end_s + QUIET_S)
     is_recovery = later.end_s <= end_s + thresholds.RECURRENCE_S
-    return _is_same_fault(last, episode, pause_s) and (
+    return (has_same_reason or _is_same_fault(last, episode, pause_s)) and (
         is_recovery or not _is_milder_sequel(last, episode)
     )
 
@@ -266,11 +269,7 @@ def _leads_to(last: Episode, episode: Episode) -> bool:
         return False
     if episode.effect is Effect.SILENT:
         return last.may_lead_to_silence(episode.start_s)
-    if (
-        last.effect not in DELAYS
-        or episode.effect in DELAYS
-        or _reasons_of(last) & _reasons_of(episode)
-    ):
+    if last.effect not in DELAYS or episode.effect in DELAYS:
         return True
     # Requests that fail no sooner than the slow ones end have suffered the same delay.
     is_long = last.time_s >= STALL_S or is_similar(last.time_s, episode.time_s)
@@ -281,7 +280,10 @@ def _is_added(last: Episode, episode: Episode, pause_s: float) -> bool:
     """Return whether `episode` may be another fault on top of `last`, which has not ended."""
     if episode.effect not in DELAYS:
         low, high = sorted((last.failed_share, episode.failed_share))
-        return pause_s < -ONSET_S or 0 < HARM_RATIO * low <= high
+        # One outage gives errors of one type many messages.
+        types = {each.error.partition(": ")[0] for each in (last, episode)}
+        is_beside = pause_s < -ONSET_S and not (episode.error and len(types) == 1)
+        return is_beside or 0 < HARM_RATIO * low <= high
     is_elsewhere = episode.chart.series != last.chart.series or _have_other_reasons(
         last, episode
     )

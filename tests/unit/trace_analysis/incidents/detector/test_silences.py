@@ -167,6 +167,20 @@ def test_second_silence_is_found_like_the_first():
     ]
 
 
+@pytest.mark.parametrize(
+    ("last_s", "expected"),
+    [(600, [["web", "admin"]]), (400, [["admin"], ["web"]])],
+)
+def test_services_that_fall_silent_together_are_one_incident(last_s, expected):
+    spans = _with_shop(_web()).serve("admin GET /users", range(0, last_s, 4))
+
+    found = spans.incidents(900)
+
+    assert [causes(each) for each in found] == expected
+    is_named = ", and admin stopped at the same time" in found[-1]["summary"]
+    assert is_named == (len(expected) == 1)
+
+
 def _through_web(last_request_s, last_call_s):
     spans = Recording()
     for at in range(0, last_request_s, 2):

@@ -52,10 +52,37 @@ def test_waiting_tasks_belong_to_the_outage_that_explains_them():
     network.check("carol", _FAULT_S[1::2], _CRASH)
     _stall(network, range(226, 260))
 
-    assert _summaries(network) == [
-        "bob was disconnected for 58 s: it crashed.",
-        "carol was disconnected for 58 s: it crashed; tasks waited while none ran.",
-    ]
+    [summary] = _summaries(network)
+
+    assert summary == (
+        "bob was disconnected for 59 s: it crashed; tasks waited while none ran,"
+        " and carol stopped at the same time."
+    )
+
+
+@pytest.mark.parametrize(
+    ("times_s", "failure"),
+    [
+        (range(215, 260, 2), _CRASH),
+        (range(201, 260, 2), ("store_unavailable", "it is full")),
+    ],
+    ids=["later", "another error"],
+)
+def test_peers_that_do_not_stop_together_have_their_own_incidents(times_s, failure):
+    network = _steady()
+    network.check("bob", _FAULT_S[::2], _CRASH)
+    network.check("carol", times_s, failure)
+
+    assert sorted(_blamed(network)) == [["bob"], ["carol"]]
+
+
+def test_other_message_of_the_same_error_during_an_outage_is_no_further_incident():
+    network = _steady()
+    network.check("bob", range(200, 320, 2), _CRASH)
+    for at in (260, 262, 264):
+        network.task("bob", at + 0.5, failure=("peer_lost", "the stream was reset"))
+
+    assert _blamed(network) == [["bob"]]
 
 
 def test_failures_around_a_stall_do_not_explain_it():

@@ -440,7 +440,10 @@ def test_requests_that_suffer_slightly_do_not_hide_the_value_of_the_others():
             "facts": {"plan": "abc"[at % 3]}
         }
 
-    assert "plan = a (13 of 13 slow" in examine(requests(fields)).reasons["attribute"]
+    assert (
+        "plan = a (13 of 13 sampled slow"
+        in examine(requests(fields)).reasons["attribute"]
+    )
 
 
 def test_links_of_omitted_spans_are_ignored():
