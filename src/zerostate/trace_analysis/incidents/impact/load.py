@@ -85,6 +85,10 @@ def new_demand(
         counts[0] * totals[1] >= MIN_RISK_RATIO * counts[1] * totals[0]
         and rate_evidence(counts, totals) >= MIN_RANGE_EVIDENCE
     )
+    # While a service hangs, its other requests cease, and that raises a route's share too.
+    if counts[1]:
+        route = rows[rows["series"] == code]
+        is_more_frequent &= bool(risen_rates(route, start_s, end_s, min_evidence=0))
     share, usual_share = (float(e[code] / e.sum()) for e in (busy_s, usual_s))
     # Requests that fail before they are routed only seem to be those of another route.
     is_more_frequent &= "/" in timeline.series[code].operation or bool(
