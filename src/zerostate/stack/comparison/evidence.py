@@ -71,7 +71,6 @@ from zerostate.units import NS_PER_S
 MAX_SERVICES: Final = 3
 """The services whose logs are compared."""
 
-
 _MAX_METERED_S: Final = 6 * 3_600
 """Comparisons that span more time do not read metrics."""
 

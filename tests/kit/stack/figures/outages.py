@@ -7,6 +7,7 @@ from kit.stack.figures.scenario import (
     Scenario,
     arrivals,
     during,
+    end_s,
     have_failed,
     lasted,
     length_s,
@@ -55,6 +56,28 @@ def failures_amid_delays(random):
     return Scenario(spans, [lead, have_failed(len(failures), others=others)])
 
 
+def delays_between_failures(random):
+    first, slow, last = range(160, 200), range(200, 360), range(360, 400)
+    spans, requests = _slow_and_failing(random, slow, {*first, *last}, slow_s=3)
+    delayed = during(requests, slow)
+    slow_until_s = max(map(end_s, delayed))
+    failing_s = end_s(during(requests, last)[-1]) - slow_until_s
+    succeeded = [each for each in requests if not each.status.message]
+    return Scenario(
+        spans,
+        [
+            lasted(
+                "slow",
+                delayed,
+                before_s=start_s(delayed[0]) - start_s(during(requests, first)[0]),
+                then=expect("then_failing", length_s=failing_s),
+            ),
+            expect("slow_own_work", **times(succeeded, fault=slow)),
+            have_failed(len(first) + len(last), slow=len(slow)),
+        ],
+    )
+
+
 def two_exceptions(random):
     spans, failed = Recording(), []
     for at_s, is_failing in arrivals(random):
@@ -77,7 +100,7 @@ def two_exceptions(random):
 
 def slowdown_with_some_failures(random):
     slow = range(200, 280)
-    spans, requests = _slow_and_failing(random, slow, range(210, 230), slow_s=4)
+    spans, requests = _slow_and_failing(random, slow, range(220, 240), slow_s=4)
     affected = during(requests, slow)
     failed = [each for each in affected if each.status.message]
     succeeded = [each for each in requests if not each.status.message]
@@ -260,6 +283,7 @@ SCENARIOS = (
     failures_after_delays,
     failures_amid_delays,
     slowdown_with_some_failures,
+    delays_between_failures,
     two_exceptions,
     rejections,
     timeouts,

@@ -36,7 +36,7 @@ _TEXT_FIELDS = frozenset(
         *("kind", "label", "message", "metric", "name", "noun", "operation"),
         *("operator", "owner", "part", "place", "proof", "resource", "server"),
         *("service", "source", "state", "subject", "symptom", "system", "template"),
-        *("then", "unit"),
+        "unit",
     )
 )
 """Any other field without a format counts as a figure, so that a new one needs a check."""

@@ -196,3 +196,28 @@ def test_stored_error_notices_a_retry_that_arrives_in_the_next_slot():
             return group["impact"]
 
     assert asyncio.run(run()) == "retried"
+
+
+def test_retries_of_another_environment_move_nothing():
+    spans = Messages()
+    for name, errors in (("a", ["boom", None]), ("b", ["boom"])):
+        resource = {"deployment.environment.name": name}
+        for at_s in range(10):
+            message = spans.send(at_s, resource=resource)
+            for number, error in enumerate(errors):
+                start_s = at_s + 0.1 + 30 * number
+                spans.deliver(message, start_s, error=error, resource=resource)
+
+    graph = view(spans, HOUR_S, "service-graph", environment="b")
+
+    assert counts(graph) == (10, 10, None)
+
+
+def test_repeated_batch_of_one_send_is_a_retry_for_each_message():
+    spans = Messages()
+    message = spans.send(0, facts={"messaging.batch.message_count": 4})
+    links = [link_to(message)] * 4
+    for at_s, error in ((5, "boom"), (65, None)):
+        spans.deliver(message, at_s, is_linked=True, links=links, error=error)
+
+    assert counts(view(spans, HOUR_S, "service-graph")) == (4, 0, 4)

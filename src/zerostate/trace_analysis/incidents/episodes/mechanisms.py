@@ -87,20 +87,12 @@ class Explanation(NamedTuple):
 def explain(timeline: Timeline, fault: Fault) -> Explanation:
     main = fault.main.symptom
     if is_of_network(timeline, main):
-        effects = [each for member in fault.explained for each in member.all_symptoms]
-        subject, state, detail = describe_fault(
+        effects = [each for member in fault.explained for each in member.symptoms]
+        parts = describe_fault(
             timeline, fault.server, main, fault.symptoms, effects, start_s=fault.start_s
         )
-        if not fault.loss.is_delay:
-            detail = detail.revised("detail", stopped=_stopped_with(fault))
-        return Explanation(main, subject, state, detail)
+        return Explanation(main, *parts)
     return _explain_service(timeline, fault)
-
-
-def _stopped_with(fault: Fault) -> tuple[str, ...]:
-    """Return the other subsystems that became silent like this one, or have its error."""
-    others = (e for e in fault.with_explained()[1:] if e.way == fault.way)
-    return tuple(sorted({each.server for each in others} - {fault.server}))
 
 
 def _explain_service(timeline: Timeline, fault: Fault) -> Explanation:
@@ -262,8 +254,13 @@ def _silence(timeline: Timeline, fault: Fault, main: Symptom) -> Explanation:
             state = "almost without traffic"
         elif len(strays) >= MIN_AFFECTED:
             symptom, state = fact("only_probes"), "without traffic"
-    subject = fact("resource", name=fault.name)
-    detail = fact("detail", symptom=symptom, stopped=_stopped_with(fault))
+    others = sorted(
+        e.server for e in fault.with_explained()[1:] if e.loss.effect is Effect.SILENT
+    )
+    subject, detail = (
+        fact("resource", name=fault.name),
+        fact("detail", symptom=symptom, stopped=tuple(others)),
+    )
     return Explanation(
         main, subject, state, detail, Mechanism.STOPPED, fact("by_silence")
     )

@@ -1,7 +1,7 @@
 """The rules that attach consequences, such as a backlog or a slow recovery, to the fault behind them."""
 
 from collections import defaultdict
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Sequence
 
 import numpy as np
 
@@ -35,7 +35,18 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 
 def attach_consequences(timeline: Timeline, faults: Sequence[Fault]) -> list[Fault]:
     """Nest each fault under the one that caused it, and return the root causes."""
-    waiting = dict(zip(faults, _waiting_services(timeline, faults), strict=True))
+    callers = defaultdict(set)
+    for series in timeline.series:
+        if series.signal is Signal.TRANSIT:
+            callers[series.subsystem].add(series.service)
+
+    def waiting_for(fault: Fault) -> set[str]:
+        services = [each.series.service for each in fault.symptoms] + [fault.server]
+        for service in services:
+            services += callers[service].difference(services)
+        return set(services)
+
+    waiting = {fault: waiting_for(fault) for fault in faults}
     spans_s = {fault: (fault.start_s, fault.end_s) for fault in faults}
 
     def is_consequence(cause: Fault, fault: Fault) -> bool:
@@ -47,41 +58,16 @@ def attach_consequences(timeline: Timeline, faults: Sequence[Fault]) -> list[Fau
             return True
         return cause.is_backlog and _accompanies_backlog(timeline, cause, fault)
 
-    def roots_after(among: Sequence[Fault], nested: Container[Fault]) -> list[Fault]:
-        roots = []
-        for fault in among:
-            causes = [
-                cause
-                for cause in faults
-                if (cause in nested or cause.server != fault.server)
-                and is_consequence(cause, fault)
-            ]
-            if causes:
-                nearest = min(causes, key=lambda e: abs(e.start_s - fault.start_s))
-                nearest.explained.append(fault)
-            else:
-                roots.append(fault)
-        return roots
-
-    # The lifecycle joins the faults of one subsystem, but it sees none that is a consequence.
-    roots = roots_after(sorted(faults, key=lambda each: -each.start_s), ())
-    nested = set(faults).difference(roots)
-    return roots_after(roots, nested) if nested else roots
-
-
-def _waiting_services(
-    timeline: Timeline, faults: Sequence[Fault]
-) -> Iterator[set[str]]:
-    """Yield the services that each fault affects, with their direct and indirect callers."""
-    callers = defaultdict(set)
-    for series in timeline.series:
-        if series.signal is Signal.TRANSIT:
-            callers[series.subsystem].add(series.service)
-    for fault in faults:
-        services = [each.series.service for each in fault.symptoms] + [fault.server]
-        for service in services:
-            services += callers[service].difference(services)
-        yield set(services)
+    tops = []
+    for fault in sorted(faults, key=lambda each: -each.start_s):
+        causes = [cause for cause in faults if is_consequence(cause, fault)]
+        if causes:
+            min(causes, key=lambda c: abs(c.start_s - fault.start_s)).explained.append(
+                fault
+            )
+        else:
+            tops.append(fault)
+    return tops
 
 
 def _uncertainty_s(fault: Fault) -> float:
@@ -99,11 +85,9 @@ def _explains(
 ) -> bool:
     """Return whether the slow, failed or missing requests in `fault` result from the fault `cause`.
 
-    `waiting` is the result of `_waiting_services` for `cause`.
+    `waiting` has the services that `cause` affects, with their direct and indirect callers.
     """
     first = fault.symptoms[0]
-    if cause.is_silence:
-        return fault.is_silence and _stopped_together(cause, fault)
     if fault.is_silence:
         return _explains_silence(timeline, cause, fault, waiting)
     if first.series.signal is Signal.QUEUE:
@@ -114,7 +98,21 @@ def _explains(
         first.series.signal is Signal.CALL or not fault.loss.is_delay
     ):
         return _explains_peer(timeline, cause, fault, waiting)
-    return _is_side_effect(timeline, cause, fault, waiting)
+    if fault.server == cause.server:
+        return _is_recovery(cause, fault)
+    return not cause.is_silence and _is_side_effect(timeline, cause, fault, waiting)
+
+
+@rule
+def _is_recovery(cause: Fault, fault: Fault) -> bool:
+    """Return whether `fault` is only a slowdown that accompanies a worse fault of its subsystem.
+
+    For example, a database is slow for a moment after an outage.
+    """
+    if cause.is_silence:
+        return fault.loss.is_delay and fault.start_s > cause.start_s + ONSET_S
+    follows_failures = not (cause.loss.is_delay or fault.is_beside(cause))
+    return fault.loss.is_delay and (fault.loss.is_minor or follows_failures)
 
 
 @rule
@@ -187,12 +185,10 @@ def _explains_peer(
 
     Peers fail independently, but an outage can fail a requester or leave its tasks waiting.
     """
-    if cause.loss.is_delay:
+    if cause.loss.is_delay or cause.is_silence:
         return False
     if fault.symptoms[0].series.signal is not Signal.CALL:
         return _is_side_effect(timeline, cause, fault, waiting)
-    if _stopped_together(cause, fault):
-        return True
     starts_s = cause.loss.rows["start_s"]
     is_meanwhile = (starts_s >= fault.start_s) & (starts_s <= fault.end_s)
     return (
@@ -247,7 +243,7 @@ def _explains_backlog(
     timeline: Timeline, cause: Fault, fault: Fault, waiting: set[str]
 ) -> bool:
     first = fault.symptoms[0]
-    if cause.symptoms[0].series.signal is Signal.QUEUE:
+    if cause.is_silence or cause.symptoms[0].series.signal is Signal.QUEUE:
         return False
     # Even a mild slowdown overloads a busy consumer, but then the backlog starts with it.
     if cause.loss.is_minor and fault.start_s > cause.start_s + AFTERMATH_S:
@@ -290,12 +286,14 @@ def _explains_silence(
     timeline: Timeline, cause: Fault, fault: Fault, waiting: set[str]
 ) -> bool:
     """Return whether the fault `cause` explains why the service of `fault` has no requests."""
+    if cause.is_silence:
+        return _stopped_together(cause, fault)
     own = [each for each in cause.symptoms if each.series.service == fault.server]
     others = [each for each in cause.symptoms if each.series.service != fault.server]
     # The silent service's symptoms stay open for lack of requests, even after the fault.
     has_ended = not any(each.is_open for each in others or own)
     is_unobserved = (
-        fault.server in waiting
+        fault.server in waiting - {cause.server}
         and not cause.loss.is_delay
         and cause.end_s <= fault.start_s + ONSET_S
     )
@@ -306,6 +304,8 @@ def _explains_silence(
     lag_s = fault.start_s - min(each.start_s for each in own or others)
     is_blocking = may_occupy_all_workers(cause.loss.delay_s, lag_s, is_delay=is_delay)
     if fault.server in waiting and is_blocking:
+        return True
+    if fault.server == cause.server and cause.loss.main.is_unanswered:
         return True
     # Requests that are only slow would still make their calls.
     is_only_slow = is_delay and not is_blocking
@@ -339,10 +339,10 @@ def _connected(timeline: Timeline, names: set[str]) -> set[str]:
 
 @rule
 def _stopped_together(cause: Fault, fault: Fault) -> bool:
-    """Return whether two subsystems stopped in the same way at once, and `cause` has the surer start."""
-    uncertainty_s = _uncertainty_s(fault)
-    return (
-        cause.way == fault.way
-        and _uncertainty_s(cause) <= uncertainty_s
-        and abs(fault.start_s - cause.start_s) <= ONSET_S / 2 + uncertainty_s
-    )
+    """Return whether two services stopped at about the same time, and `cause` is the busier one."""
+    gaps_s = [
+        (min(s.change.usual_gap_s for s in each.symptoms if s.change), each.server)
+        for each in (cause, fault)
+    ]
+    slack_s = ONSET_S + MIN_GAP_RATIO * gaps_s[1][0]
+    return gaps_s[0] < gaps_s[1] and abs(fault.start_s - cause.start_s) <= slack_s

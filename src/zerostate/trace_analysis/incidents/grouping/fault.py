@@ -17,8 +17,10 @@ from zerostate.trace_analysis.incidents.search.suspect import (
     SuspectedCause,
 )
 from zerostate.trace_analysis.incidents.shared.thresholds import (
+    AFTERMATH_S,
     MIN_BASELINE,
     ONSET_S,
+    QUIET_S,
     STALL_S,
 )
 
@@ -133,10 +135,12 @@ class Fault:
     def is_backlog(self) -> bool:
         return all(each.series.signal is Signal.QUEUE for each in self.symptoms)
 
-    @cached_property
-    def way(self) -> tuple[Effect, str]:
-        """How its requests suffer: the effect, and the template of the error if there is one."""
-        return self.loss.effect, self.loss.error(self.timeline)
+    def is_beside(self, other: "Fault") -> bool:
+        """Return whether this fault starts amid `other`, in different operations of the same services."""
+        own, others = ({e.series[1:3] for e in each.symptoms} for each in (self, other))
+        is_same_service = {name for name, _ in own} == {name for name, _ in others}
+        is_amid = other.start_s + AFTERMATH_S < self.start_s < other.end_s - QUIET_S
+        return is_same_service and is_amid and own.isdisjoint(others)
 
     def is_within(self, cause: "Fault") -> bool:
         """Return whether this fault lies within the time of `cause`, plus a time for recovery."""

@@ -21,17 +21,25 @@ from zerostate.trace_analysis.incidents.impact.losses import (
     Loss,
     losses_of,
 )
+from zerostate.trace_analysis.incidents.impact.network_faults import (
+    continues_fault,
+    is_of_network,
+)
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.saturation import Meters
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
+from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES
 from zerostate.trace_analysis.incidents.search.cover import search
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism, SuspectedCause
 from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
+    AFTERMATH_S,
     MIN_HARM_S,
     MINOR_RATIO,
     ONSET_S,
+    QUIET_S,
+    RECURRENCE_S,
     STALL_S,
 )
 
@@ -92,7 +100,7 @@ def _by_cause(
     suspects: Mapping[Loss, SuspectedCause],
     periods: Mapping[Loss, int],
 ) -> list[Fault]:
-    """Merge the sets of slow or failed requests that have the same cause and began together.
+    """Merge the sets of slow or failed requests that have the same cause and show the same fault.
 
     A set that fits several faults joins the most severe one.
     """
@@ -106,7 +114,7 @@ def _by_cause(
     ):
         faults = by_server[new.server]
         for at, fault in enumerate(faults):
-            if _begin_together(timeline, fault, new):
+            if _is_same_fault(timeline, fault, new):
                 faults[at] = Fault.join([fault, new])
                 break
         else:
@@ -115,17 +123,50 @@ def _by_cause(
 
 
 @rule
-def _begin_together(timeline: Timeline, fault: Fault, new: Fault) -> bool:
-    """Return whether two sets of requests that blame one subsystem began to suffer together.
-
-    What follows later is an episode of its own, which `lifecycle.recurrence` may join to this one.
-    """
+def _is_same_fault(timeline: Timeline, fault: Fault, new: Fault) -> bool:
+    """Return whether two sets of requests that blame the same service or dependency are one fault."""
+    first, second = sorted((fault, new), key=lambda each: each.start_s)
+    is_one_period = not fault.periods.isdisjoint(new.periods)
     is_alike = (
         fault.is_silence is new.is_silence and fault.loss.is_minor is new.loss.is_minor
     )
-    if not is_alike and fault.periods.isdisjoint(new.periods):
+    if first.loss.is_delay is not second.loss.is_delay and second.is_beside(first):
+        is_alike = False
+    is_near = is_one_period or (is_alike and second.start_s <= first.end_s + QUIET_S)
+    if not is_near or _outlasts_failures(fault, new) or _outlasts_failures(new, fault):
         return False
-    one, other = fault.loss.core, new.loss.core
-    if fault.way == new.way:
-        return one.begins_with(timeline, other)
-    return abs(one.start_s - other.start_s) <= ONSET_S
+    if is_of_network(timeline, new.loss.main):
+        return continues_fault(
+            timeline, fault.server, first.symptoms, second.symptoms[0]
+        )
+    is_together = fault.loss.core.begins_with(timeline, new.loss.core)
+    lag_s = second.start_s - first.start_s
+    # A release neither causes what preceded it, nor absorbs the later faults of its service.
+    if second.has(Mechanism.DEPLOYMENT):
+        return first.has(Mechanism.DEPLOYMENT) or lag_s <= ONSET_S
+    if is_together or first.has(Mechanism.DEPLOYMENT):
+        return is_together or lag_s <= AFTERMATH_S
+    if second.loss.is_delay:
+        # After failures, a short slowdown is their recovery, and must not give the title.
+        return (
+            (is_one_period or new.is_within(fault))
+            if first.loss.is_delay
+            else not second.is_within(first)
+        )
+    has_same_error = fault.loss.error(timeline) == new.loss.error(timeline)
+    # A busy host slows a service at any time, and so also before an unrelated failure.
+    is_escalation = (
+        first.loss.may_cause(second.loss)
+        and first.main.mechanism is not Mechanism.STALLED_CALLER
+    )
+    return is_escalation if first.loss.effect in DELAYS else has_same_error
+
+
+def _outlasts_failures(slowdown: Fault, other: Fault) -> bool:
+    """Return whether a slowdown goes on for too long after failures to be their recovery."""
+    failures = Loss([each for each in other.symptoms if each.effect in FAILURES])
+    if not (slowdown.loss.is_delay and failures.symptoms):
+        return False
+    # Timeouts are the longest waits of a slowdown, and belong to it however early they end.
+    are_timeouts = slowdown.loss.may_cause(failures)
+    return not are_timeouts and slowdown.end_s > failures.end_s + RECURRENCE_S

@@ -111,6 +111,19 @@ def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
     return [each for each in parts if not _is_ordinary(timeline, each)]
 
 
+def continues_fault(
+    timeline: Timeline, peer: str, earlier: Sequence[Symptom], symptom: Symptom
+) -> bool:
+    """Return whether a peer's newly slow or failed calls belong to its `earlier` fault."""
+    start_s = earlier[0].start_s
+    if symptom.effect is Effect.FAILING and any(
+        start_s < each <= symptom.start_s for each in _recoveries(timeline, peer)[0]
+    ):
+        return False
+    effects = {each.effect for each in earlier}
+    return symptom.start_s <= start_s + ONSET_S or effects == {symptom.effect}
+
+
 def _recoveries(timeline: Timeline, peer: str) -> tuple[list[float], list[int]]:
     """Return the times at which a faulty peer was healthy, and the failed checks around them."""
     kinds = [

@@ -16,6 +16,7 @@ from zerostate.trace_analysis.incidents.lifecycle.incident import (
     short_hash,
 )
 from zerostate.trace_analysis.incidents.lifecycle.rounds import IncidentRecord, Kind
+from zerostate.trace_analysis.incidents.measure import network_tasks
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES, Effect
 from zerostate.trace_analysis.incidents.search.suspect import Mechanism
 from zerostate.trace_analysis.incidents.shared import thresholds
@@ -23,7 +24,6 @@ from zerostate.trace_analysis.incidents.shared.decisions import rule
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     AFTERMATH_S,
     HARM_RATIO,
-    IMMEDIATE_S,
     ONSET_S,
     QUIET_S,
     STALL_S,
@@ -115,28 +115,23 @@ def _distinct(episodes: Iterable[Episode]) -> list[Episode]:
 
 
 def _severe_first(episodes: Sequence[Episode]) -> list[Episode]:
-    """Move each vague episode behind a severe one of its subsystem that starts just after it.
+    """Move each minor episode behind a severe one of its kind that starts just after it.
 
-    A minor delay may have any cause, and a silence is dated by its last request. Neither may
-    date an incident. `episodes` are sorted by start.
+    A minor episode can join an incident, but never be its first. `episodes` are sorted by start.
     """
-    severe_s = defaultdict[tuple[str, str], list[float]](list)
+    severe_s = defaultdict[tuple[str, str, Effect], list[float]](list)
     for each in episodes:
-        if not _is_vague(each):
-            severe_s[each.environment, each.subsystem].append(each.start_s)
+        if not each.is_minor:
+            severe_s[each.environment, each.subsystem, each.effect].append(each.start_s)
 
     def position(episode: Episode) -> tuple[float, bool]:
-        starts_s = severe_s[episode.environment, episode.subsystem]
+        starts_s = severe_s[episode.environment, episode.subsystem, episode.effect]
         at = bisect_left(starts_s, episode.start_s)
-        limit_s = min(episode.start_s + AFTERMATH_S, episode.end_s - IMMEDIATE_S)
+        limit_s = min(episode.start_s + AFTERMATH_S, episode.end_s)
         is_moved = at < len(starts_s) and starts_s[at] <= limit_s
-        return starts_s[at] if is_moved else episode.start_s, _is_vague(episode)
+        return starts_s[at] if is_moved else episode.start_s, episode.is_minor
 
     return sorted(episodes, key=position)
-
-
-def _is_vague(episode: Episode) -> bool:
-    return episode.is_minor or episode.effect is Effect.SILENT
 
 
 def _is_reported(latest: Episode, episodes: Iterable[Episode]) -> bool:
@@ -183,14 +178,17 @@ def _continues(last: Episode, end_s: float, later: Incident) -> bool:
     )
     if pause_s > max(thresholds.RECURRENCE_S, IDLE_GAPS * gap_s):
         return False
-    has_same_reason = pause_s <= QUIET_S and bool(
-        _reasons_of(last) & _reasons_of(episode)
-    )
+    is_of_peer = any(each.peer for each in episode.origins)
+    if is_of_peer and episode.chart.series.operation.startswith(network_tasks.PREFIXES):
+        # A peer's errors start with the code of their reason.
+        codes = {each.error.partition(": ")[0] for each in (episode, last)}
+        is_alike = _has_subject_of(episode, last) and episode.state == last.state
+        return is_alike and len(codes) == 1
     if episode.is_minor is not last.is_minor:
         # Nothing mild dates or prolongs something severe.
-        return episode.is_minor and (has_same_reason or later.end_s <= end_s + QUIET_S)
+        return episode.is_minor and later.end_s <= end_s + QUIET_S
     is_recovery = later.end_s <= end_s + thresholds.RECURRENCE_S
-    return (has_same_reason or _is_same_fault(last, episode, pause_s)) and (
+    return _is_same_fault(last, episode, pause_s) and (
         is_recovery or not _is_milder_sequel(last, episode)
     )
 
@@ -269,21 +267,20 @@ def _leads_to(last: Episode, episode: Episode) -> bool:
         return False
     if episode.effect is Effect.SILENT:
         return last.may_lead_to_silence(episode.start_s)
-    if last.effect not in DELAYS or episode.effect in DELAYS:
+    if (
+        last.effect not in DELAYS
+        or episode.effect in DELAYS
+        or _reasons_of(last) & _reasons_of(episode)
+    ):
         return True
-    # Requests that fail no sooner than the slow ones end have suffered the same delay.
-    is_long = last.time_s >= STALL_S or is_similar(last.time_s, episode.time_s)
-    return is_long and last.mechanism is not Mechanism.STALLED_CALLER
+    return last.time_s >= STALL_S and last.mechanism is not Mechanism.STALLED_CALLER
 
 
 def _is_added(last: Episode, episode: Episode, pause_s: float) -> bool:
     """Return whether `episode` may be another fault on top of `last`, which has not ended."""
     if episode.effect not in DELAYS:
         low, high = sorted((last.failed_share, episode.failed_share))
-        # One outage gives errors of one type many messages.
-        types = {each.error.partition(": ")[0] for each in (last, episode)}
-        is_beside = pause_s < -ONSET_S and not (episode.error and len(types) == 1)
-        return is_beside or 0 < HARM_RATIO * low <= high
+        return pause_s < -ONSET_S or 0 < HARM_RATIO * low <= high
     is_elsewhere = episode.chart.series != last.chart.series or _have_other_reasons(
         last, episode
     )

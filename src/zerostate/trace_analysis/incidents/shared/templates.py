@@ -83,7 +83,10 @@ _SUMMARIES: Final = {
     "lead": "{subject} {is_ongoing:?{count:has} been}{is_ongoing:^{count:was}} {state}"
     "{is_intermittent:? intermittently} for {is_minimum:?at least }{length_s:length}"
     "{slow_s:?, {is_amid:?during}{is_amid:^following} {slow_s:length} of delays}"
-    "{then}",
+    "{before_s:?, following {before_s:length} of " + _FAILURES + "}{then}",
+    "then_failing": ", and {is_ongoing:?{count:has} since been}{is_ongoing:^then}"
+    " {is_rejected:?rejecting requests}{is_rejected:^failing}"
+    " for {is_minimum:?at least }{length_s:length}",
     "then_backlog": ", and {is_ongoing:?has since been working}{is_ongoing:^then worked}"
     " off a backlog for {is_minimum:?at least }{length_s:length}",
     "later": "Later, {symptom}.",

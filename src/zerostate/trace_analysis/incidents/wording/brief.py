@@ -22,7 +22,7 @@ from zerostate.trace_analysis.incidents.wording.narration import (
     sequel_of,
 )
 
-_STAGES: Final = ("slow_s", "then", "is_intermittent")
+_STAGES: Final = ("slow_s", "before_s", "then", "is_intermittent")
 """The fields of a summary's lead that neither the title nor the period has."""
 
 _OPENING_WORDS: Final = ("an", "by", "calls", "it", "its", "messages", "no", "the")

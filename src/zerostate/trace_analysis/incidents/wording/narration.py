@@ -15,6 +15,7 @@ from zerostate.trace_analysis.incidents.impact.sentences import (
 from zerostate.trace_analysis.incidents.lifecycle.incident import (
     OF_THE_REQUESTS,
     Incident,
+    extent_s,
 )
 from zerostate.trace_analysis.incidents.measure.charges import Signal
 from zerostate.trace_analysis.incidents.measure.tracks import DELAYS, FAILURES, Effect
@@ -31,7 +32,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     QUIET_S,
     STEP_S,
 )
-from zerostate.trace_analysis.incidents.wording.outcomes import outcome_of
+from zerostate.trace_analysis.incidents.wording.outcomes import only_rejects, outcome_of
 
 
 def narrate(incident: Incident, status: Status) -> str:
@@ -119,13 +120,18 @@ def lead_of(incident: Incident, status: Status) -> Fact:
         last_s = max((each.progress.end_s for each in failures), default=end_s)
         if status is not Status.ONGOING and end_s - last_s > lag_s:
             end_s, slow_s = last_s, (incident.end_s - incident.start_s) * bool(delays)
+    before_s, after_s = incident.failures_around_s
+    if before_s or after_s:
+        start_s, end_s = extent_s(delays)
+        start_s, end_s = max(start_s, incident.start_s), min(end_s, incident.end_s)
     stage = partial(
         fact,
         count=main.subject.values.get("count", 1),
         is_ongoing=status is Status.ONGOING,
         is_minimum=status in (Status.ADOPTED, Status.NO_DATA),
+        is_rejected=only_rejects(incident),
     )
-    then = None
+    then = stage("then_failing", length_s=after_s) if after_s else None
     if resumed_s := incident.resumed_s:
         if end_s - resumed_s >= STEP_S or status is Status.ONGOING:
             then = stage("then_backlog", length_s=end_s - resumed_s)
@@ -137,6 +143,7 @@ def lead_of(incident: Incident, status: Status) -> Fact:
         length_s=end_s - start_s,
         slow_s=slow_s,
         is_amid=end_s < incident.end_s,
+        before_s=before_s,
         then=then,
         is_intermittent=has_paused
         or sum(a < end_s and b > start_s for a, b in incident.periods_s) > 1,

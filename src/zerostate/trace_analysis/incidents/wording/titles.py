@@ -51,11 +51,16 @@ def title_of(incident: Incident, status: Status) -> str:
     """Return a title of at most `MAX_TITLE_CHARS`. A long subject is truncated."""
     main, is_rejected = incident.main, only_rejects(incident)
     subjects = _subjects(main)
+    _, failing_s = incident.failures_around_s
+    only_fails = status is Status.ONGOING and failing_s > 0
+    is_slow = main.effect in DELAYS and not only_fails
     state = main.state
     if main.is_period and isinstance(state, Fact):
         # The evidence for these comes and goes while a fault stays the same.
         state = state.revised("state", pressures=())
-    if incident.resumed_s and status is Status.ONGOING:
+    if only_fails:
+        state = "rejecting requests" if is_rejected else "failing"
+    elif incident.resumed_s and status is Status.ONGOING:
         state = "working off a backlog"
     predicate = str(
         fact(
@@ -65,7 +70,7 @@ def title_of(incident: Incident, status: Status) -> str:
             is_rejected=is_rejected,
             is_ongoing=status is Status.ONGOING,
             is_release=main.mechanism is Mechanism.DEPLOYMENT,
-            has_failures=incident.requests[1] > 0 and main.effect in DELAYS,
+            has_failures=incident.requests[1] > 0 and is_slow,
         )
     )
     texts, max_chars = list(map(str, subjects)), MAX_TITLE_CHARS - len(predicate) - 1

@@ -426,3 +426,35 @@ def test_dependency_explains_a_caller_that_slows_down_with_its_calls(calls_s, ex
         spans.add("web call", at, call_s, parent=top, kind=SpanKind.CLIENT, facts=MYSQL)
 
     assert [causes(each)[0] for each in spans.incidents(260)] == expected
+
+
+def test_request_that_two_delays_of_one_service_hit_counts_once():
+    spans = Recording()
+    for at in range(460):
+        transit_s = 1.5 if 200 <= at < 400 else 0.002
+        served_s = 1.5 if 290 <= at < 400 else 0.01
+        top = spans.add("web GET", at, transit_s + served_s + 0.01)
+        _call(spans, top, "api", (at, transit_s, served_s))
+
+    assert [each["affectedRequests"] for each in spans.incidents(460)] == [200]
+
+
+def test_error_of_the_same_type_on_another_route_is_a_further_incident():
+    spans = Recording()
+    for at in range(600):
+        coupon = "Error: invalid coupon table" if at >= 200 else None
+        spans.add("web GET /coupon", at, error=coupon)
+        payment = "Error: payment gateway refused" if at >= 450 else None
+        spans.add("web GET /checkout", at, error=payment)
+
+    assert [each.start_s for each in briefs(spans.incidents(600))] == [200, 450]
+
+
+def test_failures_that_have_just_worsened_have_not_recovered():
+    spans = Recording()
+    for at in range(1_560):
+        is_worse = 990 <= at < 1_080 or at >= 1_530
+        is_failing = at >= 900 and (at % 7 == 0 or (is_worse and at % 10 != 9))
+        spans.add("web GET", at, error="link saturated" if is_failing else None)
+
+    assert [each["status"] for each in spans.incidents(1_570)] == ["ongoing"]

@@ -102,7 +102,7 @@ def test_mild_slowdown_around_failures_of_its_service_is_no_further_incident():
         spans.add("web GET /a", at, 0.24 if 290 <= at < 400 else 0.08)
         spans.add("web GET /b", at, error="refused" if 300 <= at < 380 else None)
 
-    assert briefs(spans.incidents(700)) == [("web", "recovered", 300, 379, 80, 80)]
+    assert briefs(spans.incidents(700)) == [("web", "recovered", 300, 379, 190, 80)]
 
 
 def test_few_timeouts_belong_to_their_slowdown():

@@ -72,7 +72,7 @@ def _crash_of_bob(**route):
 def test_peer_that_only_called_a_crashed_one_is_not_on_the_route_to_it():
     network = _crash_of_bob()
     network.span("p2p.health_check", 150, 0.1, by="carol", to="bob", is_returned=False)
-    network.check("carol", range(212, 280, 2), _CRASH)
+    network.check("carol", range(202, 280, 2), _CRASH)
 
     assert _blamed(network) == [["bob"], ["carol"]]
 

@@ -16,27 +16,21 @@ def _incident(delays, failures, now_s):
 @pytest.mark.parametrize(
     ("delays", "failures", "lead"),
     [
-        (
-            range(300, 480),
-            range(480, 540),
-            "failing for 59 s, following 3 min of delays",
-        ),
-        (range(360, 540), range(300, 360), "failing for 59 s, during 4 min of delays"),
-        (range(300, 540, 2), range(300, 540, 5), "slow for 4 min:"),
+        (range(300, 480), range(480, 540), "3 min, and then failing for 58 s:"),
+        (range(360, 540), range(300, 360), "3 min, following 59 s of failures:"),
+        (range(300, 540, 2), range(300, 540, 5), "4 min:"),
     ],
     ids=["after", "before", "during"],
 )
-def test_failures_have_their_own_duration_unless_they_begin_with_delays(
-    delays, failures, lead
-):
-    assert f"web was {lead}" in _incident(delays, failures, 700)["summary"]
+def test_slowdown_excludes_the_time_in_which_requests_only_fail(delays, failures, lead):
+    assert f"web was slow for {lead}" in _incident(delays, failures, 700)["summary"]
 
 
 def test_open_slowdown_that_turned_into_failures_is_failing():
     incident = _incident(range(300, 480), range(480, 540), 540)
 
     assert incident["title"] == "web is failing"
-    assert "has been failing for 59 s, following 3 min of delays" in incident["summary"]
+    assert "was slow for 3 min, and has since been failing for" in incident["summary"]
 
 
 def _throwing(kind, message="gone"):
