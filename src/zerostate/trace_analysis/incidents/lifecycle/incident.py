@@ -224,7 +224,7 @@ class Incident:
     def periods_s(self) -> list[tuple[float, float]]:
         """The time ranges in which the fault occurred, joined where they overlap or nearly do."""
         periods: list[tuple[float, float]] = []
-        for episode in self.counted:
+        for episode in self.episodes:
             start_s, end_s = episode.start_s, self._end_of(episode)
             if periods and start_s <= periods[-1][1] + QUIET_S:
                 start_s, earlier_s = periods.pop()
@@ -235,6 +235,23 @@ class Incident:
     @property
     def end_s(self) -> float:
         return self.periods_s[-1][1]
+
+    @cached_property
+    def failures_around_s(self) -> tuple[float, float]:
+        """For a slowdown, how long its subsystem failed before the first delay and after the last."""
+        delays = [e for e in self.changes if e.track.effect in DELAYS]
+        servers = self.main.subsystem, self.main.track.series.server
+        own = (e for e in self.changes if e.track.series.server in servers)
+        failures = [e for e in own if e.track.effect in FAILURES]
+        # An exhausted pool or a backlog persists while it makes requests fail.
+        is_wait = self.main.chart.series.signal in (Signal.CONNECTION, Signal.QUEUE)
+        if self.main.effect not in DELAYS or is_wait or not (delays and failures):
+            return 0, 0
+        first_s, last_s = extent_s(delays)
+        failing_s, failed_s = extent_s(failures)
+        before_s = min(first_s, failed_s) - max(failing_s, self.start_s)
+        after_s = min(failed_s, self.end_s) - max(last_s, failing_s)
+        return before_s * (before_s > QUIET_S), after_s * (after_s > QUIET_S)
 
     @cached_property
     def _by_key(self) -> dict[str, Change]:
@@ -270,7 +287,9 @@ class Incident:
 
         def is_over(change: Change) -> bool:
             """Return whether far busier changes have recovered, or another has outlasted it."""
-            at = bisect_left(recovered, reach_s(change) - QUIET_S, key=reach_s)
+            # A change also closes when a worse one takes its place, which is no recovery.
+            since_s = max(reach_s(change) - QUIET_S, change.start_s)
+            at = bisect_left(recovered, since_s, key=reach_s)
             is_outweighed = weights[at] >= _BUSIER_RATIO * change.progress.weight > 0
             is_sole = not closed or reach_s(closed[-1]) < reach_s(change)
             is_recent = reach_s(change) >= self.end_s - QUIET_S
@@ -424,3 +443,7 @@ class Incident:
                 if episode is self.main or reason.kind not in OF_THE_REQUESTS:
                     found.setdefault(reason.kind, reason)
         return list(found.values())
+
+
+def extent_s(changes: Sequence[Change]) -> tuple[float, float]:
+    return min(e.start_s for e in changes), max(e.progress.end_s for e in changes)
