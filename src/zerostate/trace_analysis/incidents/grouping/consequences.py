@@ -7,7 +7,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.grouping.backlogs import workers_of
 from zerostate.trace_analysis.incidents.grouping.fault import Fault
-from zerostate.trace_analysis.incidents.impact.losses import is_similar
+from zerostate.trace_analysis.incidents.impact.losses import Loss, is_similar
 from zerostate.trace_analysis.incidents.impact.network_faults import (
     is_of_network,
     is_stall,
@@ -35,6 +35,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
 
 def attach_consequences(timeline: Timeline, faults: Sequence[Fault]) -> list[Fault]:
     """Nest each fault under the one that caused it, and return the root causes."""
+    faults = [part for each in faults for part in _divided(timeline, each, faults)]
     callers = defaultdict(set)
     for series in timeline.series:
         if series.signal is Signal.TRANSIT:
@@ -54,9 +55,10 @@ def attach_consequences(timeline: Timeline, faults: Sequence[Fault]) -> list[Fau
         if fault.start_s > end_s + ONSET_S / 2 or cause in fault.with_explained():
             return False
         is_later = fault.start_s >= start_s - ONSET_S - _uncertainty_s(fault)
-        if is_later and _explains(timeline, cause, fault, waiting[cause]):
-            return True
-        return cause.is_backlog and _accompanies_backlog(timeline, cause, fault)
+        return not _unrelated_routes(timeline, cause, fault) and (
+            (is_later and _explains(timeline, cause, fault, waiting[cause]))
+            or (cause.is_backlog and _accompanies_backlog(timeline, cause, fault))
+        )
 
     tops = []
     for fault in sorted(faults, key=lambda each: -each.start_s):
@@ -68,6 +70,54 @@ def attach_consequences(timeline: Timeline, faults: Sequence[Fault]) -> list[Fau
         else:
             tops.append(fault)
     return tops
+
+
+def _divided(timeline: Timeline, fault: Fault, others: Sequence[Fault]) -> list[Fault]:
+    """Separate a sender's routes that no backlog explains from those that wait for jobs."""
+    codes = {
+        code
+        for other in others
+        if abs(fault.start_s - other.start_s) <= AFTERMATH_S
+        and any(each.series.service == fault.server for each in other.symptoms)
+        for code in _unrelated_routes(timeline, other, fault)
+    }
+    apart = [e for e in fault.suspects if timeline.own(e.symptom.code) in codes]
+    rest = [e for e in fault.suspects if timeline.own(e.symptom.code) not in codes]
+    if not (apart and rest):
+        return [fault]
+    return [Fault(timeline, each, fault.periods) for each in (apart, rest)]
+
+
+def _unrelated_routes(timeline: Timeline, backlog: Fault, fault: Fault) -> set[int]:
+    """Return the operations in `fault` that stall during a backlog, but not because of it."""
+    if not backlog.is_backlog or fault.is_backlog or not fault.loss.is_delay:
+        return set()
+    workers, routes = workers_of(timeline, backlog.loss), defaultdict(list)
+    for each in fault.symptoms:
+        # Requests that wait for jobs may use up the threads and connections of any route.
+        is_queueing = each.series.signal in (Signal.TRANSIT, Signal.CONNECTION)
+        if not (is_queueing or each.series.service in workers):
+            routes[timeline.own(each.code)].append(each)
+    return {
+        code
+        for code, own in routes.items()
+        if _stalls_by_itself(timeline, backlog, Loss(own))
+    }
+
+
+@rule
+def _stalls_by_itself(timeline: Timeline, backlog: Fault, route: Loss) -> bool:
+    """Return whether a route stalls, although it neither sends messages nor polls for results.
+
+    One that polls is slow as soon as messages wait.
+    """
+    if route.delay_s < STALL_S or len(route.rows) < MIN_AFFECTED:
+        return False
+    senders = timeline.rows["request"][timeline.of_signal(Signal.QUEUE)]
+    has_sent = np.isin(route.rows["request"], senders)
+    return bool(has_sent.mean() < CERTAIN_SHARE) and route.begins_after(
+        timeline, backlog.start_s + ONSET_S
+    )
 
 
 def _uncertainty_s(fault: Fault) -> float:
@@ -142,11 +192,7 @@ def _is_side_effect(
         return False
     if loss.is_delay and is_smaller and fault.server in callees:
         return True
-    # The wait of a message dwarfs any stall of a request.
-    is_dwarfed = cause.is_backlog and loss.delay_s >= STALL_S
-    if (loss.is_far_milder(cause.loss) and not is_dwarfed) or (
-        loss.is_minor and is_smaller
-    ):
+    if loss.is_far_milder(cause.loss) or (loss.is_minor and is_smaller):
         # Other callees seem slow while a service is overloaded, or catches up afterwards.
         is_timely = (
             min(lag_s, abs(cause.loss.core.end_s - fault.start_s)) <= AFTERMATH_S
@@ -228,14 +274,10 @@ def _waits_for_jobs(backlog: Fault, fault: Fault) -> bool:
     """
     senders = {each.series.service for each in backlog.symptoms}
     has_sent = np.isin(fault.loss.rows["request"], backlog.loss.rows["request"])
-    # A route that polls for results is slow as soon as messages wait.
-    is_polling = fault.server in senders and not fault.loss.begins_after(
-        backlog.timeline, backlog.start_s + ONSET_S
-    )
     return bool(
         fault.start_s <= backlog.start_s + AFTERMATH_S
         and fault.loss.delay_s <= 2 * backlog.loss.delay_s
-        and (is_polling or has_sent.mean() >= CERTAIN_SHARE)
+        and (fault.server in senders or has_sent.mean() >= CERTAIN_SHARE)
     )
 
 
