@@ -450,3 +450,15 @@ def test_links_of_omitted_spans_are_ignored():
     spans = Spans.of(())._replace(links=np.array([[1, 2]], np.uint64))
 
     assert len(charges_of(spans).rows) == 0
+
+
+def test_route_is_no_surge_if_the_others_merely_cease_while_it_hangs():
+    spans = Recording()
+    for at in range(400):
+        is_hanging = 300 <= at < 390
+        if at % 3 == 0:
+            spans.add("web GET /order", at, 9 if is_hanging else 0.02)
+        if not is_hanging:
+            spans.serve("web GET /page", [at + 0.2, at + 0.5, at + 0.8])
+
+    assert "route" not in examine(spans).reasons
