@@ -162,10 +162,6 @@ def test_other_attribute_is_descriptive(key):
 
 
 EXAMPLES = {
-    "OPERATOR_ACTIONS": (
-        ["Reloading rules", "rebalancing group", "Config file changed"],
-        ["no migrations to apply", "listening"],
-    ),
     "NAME_RESOLUTION_ERRORS": (
         ["NameResolutionError", "UnknownHostException", "no such host", "DNS resolution failed",
          "Could not resolve host", "lookup db on 10.0.0.1:53"],
