@@ -29,6 +29,7 @@ from zerostate.trace_analysis.incidents.grouping.consequences import (
 )
 from zerostate.trace_analysis.incidents.grouping.fault import Fault
 from zerostate.trace_analysis.incidents.grouping.groups import faults_of
+from zerostate.trace_analysis.incidents.grouping.last_attempts import last_attempts
 from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact import network_faults
 from zerostate.trace_analysis.incidents.impact.losses import (
@@ -220,7 +221,8 @@ def explain_symptoms(
     counter = ImpactCounter(timeline, [each for each in faults if not each.hold_rule])
     pairs = []
     for fault in faults:
-        explanation, affected = explain(timeline, fault), counter.affected(fault)
+        final = last_attempts(timeline, fault, counter.repeated_attempts) or fault
+        explanation, affected = explain(timeline, final), counter.affected(fault)
         if fault.main.symptom.series.signal is Signal.QUEUE:
             affected = _with_messages(timeline, fault, affected)
         episode = replace(
@@ -236,7 +238,7 @@ def explain_symptoms(
         pairs.append(
             (
                 episode,
-                None if fault.hold_rule else _case(timeline, fault, meters, affected),
+                None if fault.hold_rule else _case(timeline, final, meters, affected),
             )
         )
     return pairs

@@ -160,6 +160,10 @@ class ImpactCounter:
             failed_jobs=self._weight(is_counted & has_failed & users.is_job),
         )
 
+    @property
+    def repeated_attempts(self) -> Array:
+        return self._users.repeated
+
     def _weight(self, is_counted: Array) -> float:
         return float(self._weights[is_counted].sum())
 

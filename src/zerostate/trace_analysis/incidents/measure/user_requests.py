@@ -52,7 +52,7 @@ class UserRequests:
         self.callers: Final = self._recorded_callers(earlier[is_whole], later[is_whole])
         resent = self._sent[self._sent["is_resend"]]
         is_waiting = ~np.isin(resent["span"], self._receipts["span"])
-        pending = self.find(resent["request"][is_waiting])
+        pending = self._pending = self.find(resent["request"][is_waiting])
         self.rows["request_failed"][pending] = False
         self.is_ambiguous: Final = np.isin(self._index, pending)
         is_inner = self._bridge_lost_spans()
@@ -61,6 +61,14 @@ class UserRequests:
         self.is_entry: Final = (self.entries == self._index) & ~self.rows[
             "is_background"
         ]
+
+    @cached_property
+    def repeated(self) -> Array:
+        """The keys of the attempts of jobs that another attempt follows, or will follow."""
+        is_followed = self.is_job & (self.callers != self._index)
+        is_followed &= self.rows["series"][self.callers] == self.rows["series"]
+        is_followed[self._pending] = True
+        return np.asarray(self.rows["request"][is_followed])
 
     def find(self, keys: Array) -> Array:
         """Return the indices of the known requests among `keys`."""

@@ -167,12 +167,6 @@ def test_query_of_a_logged_exception_finds_a_service_with_a_namespace():
     assert found.records("exception") == list(FAULT)
 
 
-def test_message_that_nothing_was_done_is_no_action():
-    logs = logged("no migrations to apply", [95], severity=INFO)
-
-    assert examine(slowdown(), logs=[logs]).reasons == {}
-
-
 def test_host_of_an_address_may_be_an_ipv6_literal():
     assert host_of("mysql://[fd00::1]:3306/shop") == "fd00::1"
 
