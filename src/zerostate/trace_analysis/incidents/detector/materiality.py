@@ -28,6 +28,11 @@ _MIN_LOGGED: Final = 10
 _MIN_LOGGED_RATIO: Final = 2
 """The rate of a known error drifts by less than this factor."""
 
+_MIN_TAILLESS_COUNT: Final = 50
+"""A step with this many observations almost surely has one of the slowest tenth."""
+
+_MIN_TAILLESS_SHARE: Final = 1 / 3
+
 _GROWTH_PARTS: Final = 4
 _MIN_GROWTH_RATIO: Final = 1.05
 """A slowdown is growing if each of this many parts of it is this much slower than the last."""
@@ -274,5 +279,21 @@ def _is_within_tail(alarm: Alarm) -> bool:
         is_heavy or has_flag(usual, Flag.IS_MODEL).any()
     ):
         return False
+    if _is_concentrated(usual, high_s / 2, alarm.step_s):
+        return False
     is_certain = alarm.evidence >= thresholds.HEAVY_TAIL_RATIO * thresholds.MIN_EVIDENCE
     return not is_certain or _median(slow, "time_s") < 2 * high_s
+
+
+@rule
+def _is_concentrated(cells: Array, limit_s: float, step_s: int) -> bool:
+    """Return whether durations above `limit_s` occur only during part of the supposedly healthy time.
+
+    A natural long tail appears in every busy step, so these indicate an earlier, undetected
+    slowdown.
+    """
+    _, steps = np.unique(cells["start_s"] // step_s, return_inverse=True)
+    counts = np.bincount(steps, cells["count"])
+    has_tail = np.bincount(steps, cells["time_s"] >= limit_s) > 0
+    is_tailless = ~has_tail & (counts >= _MIN_TAILLESS_COUNT)
+    return bool(counts[is_tailless].sum() >= _MIN_TAILLESS_SHARE * counts.sum())

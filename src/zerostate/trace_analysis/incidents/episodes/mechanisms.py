@@ -12,6 +12,7 @@ from zerostate.trace_analysis.incidents.grouping.backlogs import (
 )
 from zerostate.trace_analysis.incidents.grouping.fault import Fault
 from zerostate.trace_analysis.incidents.grouping.waiting import (
+    concurrency_limit,
     higher_load,
     reasons_for_waits,
     rows_in_flight,
@@ -317,6 +318,11 @@ def _backlog(timeline: Timeline, fault: Fault, main: Symptom) -> Explanation:
     proven = [
         *([stop] if pause.is_proven else []),
         *higher_load(sent, start_s, peak_s, "messages"),
+        *(
+            e
+            for name in names
+            for e in concurrency_limit(timeline, series, name, start_s, end_s)
+        ),
     ]
     subject = fact("queue", name=series.subsystem)
     symptom = fact("backlog", time_s=time_s, consumers=tuple(names))

@@ -10,6 +10,7 @@ from zerostate.trace_analysis.incidents.impact.load import risen_rates
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, measured
 from zerostate.trace_analysis.incidents.measure.charges import (
     Series,
+    Signal,
     is_running,
 )
 from zerostate.trace_analysis.incidents.measure.statistics import (
@@ -24,6 +25,7 @@ from zerostate.trace_analysis.incidents.shared.facts import Fact, fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     BASELINE_S,
     MIN_BASELINE,
+    MOST_SHARE,
 )
 from zerostate.trace_analysis.reading.columns.spans import Array, by_start
 
@@ -87,11 +89,19 @@ def reasons_for_waits(
                 Mechanism.CONTENTION,
                 fact("by_contention", usual_s=main.usual_s, added_s=slope_s),
             )
+    limit = []
+    if series.signal is Signal.TRANSIT and is_complete:
+        limit = list(
+            concurrency_limit(timeline, series, series.server, start_s, fault.end_s)
+        )
     starts_s = main.rows["start_s"]
     have_ended = not is_running(timeline.find_requests(main.rows["request"])).any()
     ends_s = np.sort(starts_s + main.rows["time_s"])
     gap_s = median(np.diff(starts_s))
-    if (
+    # Short requests that queue behind a long one also end together.
+    if limit:
+        yield from limit
+    elif (
         have_ended
         and len(starts_s) >= MIN_BASELINE
         and median(np.diff(ends_s)) < gap_s / 5
@@ -103,6 +113,34 @@ def reasons_for_waits(
         max(starts_s[-1], (start_s + main.end_s) / 2),
         "requests",
     )
+
+
+@rule
+def concurrency_limit(
+    timeline: Timeline, like: Series, service: str, start_s: float, end_s: float
+) -> Iterator[tuple[Mechanism, Fact]]:
+    """Yield a finding if a service nearly always ran the same maximum number of requests at once."""
+    signal = Signal.RECEIPT if like.signal is Signal.QUEUE else Signal.OWN
+    rows = rows_of(timeline, like, start_s, end_s, service=service, signal=signal)
+    rows = rows.take(np.sort(np.unique(rows["request"], return_index=True)[1]))
+    rows = rows[~np.isin(rows["caller"], rows["request"])]
+    if len(rows) < MIN_BASELINE or rows["weight"].max() > 1:
+        return
+    rows["time_s"] = rows["request_time_s"]
+    running = rows_in_flight(rows) + 1
+    limit = int(running.max())
+    busy_ratio = rows["time_s"].sum() / (limit * max(np.ptp(rows["start_s"]), 1))
+    if min(np.mean(running == limit), busy_ratio) >= MOST_SHARE:
+        shares = np.bincount(rows["series"], rows["time_s"]) / rows["time_s"].sum()
+        name = (
+            timeline.series[shares.argmax()].operation
+            if np.count_nonzero(shares) > 1
+            else ""
+        )
+        found = fact(
+            "by_limit", service=service, limit=limit, operation=name, share=shares.max()
+        )
+        yield Mechanism.CONCURRENCY_LIMIT, found
 
 
 def higher_load(

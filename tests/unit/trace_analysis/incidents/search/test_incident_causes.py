@@ -1,8 +1,10 @@
 """Tests for causes that a symptom disguises: retries, busy workers and nested jobs."""
 
+import heapq
+
 import pytest
 
-from kit.stack.incidents import brief, causes
+from kit.stack.incidents import brief, causes, mechanism
 from kit.stack.recording import JOBS, MYSQL, Recording
 from zerostate.stack.otlp import SpanKind
 
@@ -131,6 +133,26 @@ def test_first_failures_need_less_evidence_than_more_failures(usual_s, count):
         spans.add(None, "web GET", SpanKind.SERVER, (at, at + 0.01), (), error)
 
     assert len(spans.incidents()) == count
+
+
+def test_long_requests_that_occupy_the_workers_are_named():
+    spans, free_s = _Recording(), [0, 0]
+    for number in range(800):
+        at, is_long = number / 4, number // 4 in _FAULT_S and number % 8 < 2
+        name, time_s = ("GET /report", 1.95) if is_long else ("GET /item", 0.01)
+        start_s = max(at, free_s[0])
+        heapq.heapreplace(free_s, end_s := start_s + time_s)
+        top = spans.add(None, f"web {name}", SpanKind.SERVER, (at, end_s))
+        call = spans.add(top, "web GET", SpanKind.CLIENT, (at, end_s))
+        spans.add(call, f"api {name}", SpanKind.SERVER, (start_s + 0.001, end_s))
+
+    [incident] = spans.incidents()
+
+    assert (causes(incident)[0], mechanism(incident)) == ("api", "concurrency_limit")
+    assert incident["mechanism"]["evidence"] == (
+        "api handled at most 2 at a time while others waited,"
+        " and spent 99 % of that time on GET /report."
+    )
 
 
 @pytest.mark.parametrize(

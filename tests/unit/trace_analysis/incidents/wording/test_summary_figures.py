@@ -24,7 +24,7 @@ _EXEMPT = {
         *("held_as_scattered", "held_as_minor_change", "held_for_late_spans"),
     ),
     "They are the evidence of a mechanism, of which a summary has only the name.": (
-        *("by_stopped_part", "by_contention", "by_rate"),
+        *("by_stopped_part", "by_contention", "by_limit", "by_rate"),
         "by_idle_consumer",
     ),
     "A summary quotes the error of a peer, and omits the reason with this proof.": (
@@ -32,7 +32,6 @@ _EXEMPT = {
     ),
     "Only incidents that an earlier version has stored have them.": (
         "at_onset",
-        "by_limit",
         "calls_from",
         "of_failures",
         "affected",
