@@ -145,6 +145,7 @@ variables:
     OTEL_PROPAGATORS: ["`tracecontext,baggage`", "Comma-separated propagators, or `none`. Others, such as `b3` and `jaeger`, require their OpenTelemetry packages."]
     OTEL_TRACES_SAMPLER: ["`parentbased_always_on`", "`always_on`, `always_off`, `traceidratio` or `jaeger_remote`, each optionally prefixed with `parentbased_`."]
     OTEL_TRACES_SAMPLER_ARG: ["`1`", "Sampling rate from 0 to 1, or the `key=value` settings of `jaeger_remote`."]
+    ZEROSTATE_SAMPLE_BY_OUTCOME: ["`true`", "Whether a sampling rate between 0 and 1 also keeps [failed and slow work](../instrument/sampling.md#failed-and-slow-work)."]
     OTEL_LOG_LEVEL: ["", "Level of the library's own logger."]
   "Tracing library: export":
     OTEL_TRACES_EXPORTER: ["`otlp`", "Comma-separated exporters: `otlp`, `console` and `otlp/stdout`; or `none`."]

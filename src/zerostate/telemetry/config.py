@@ -78,14 +78,14 @@ class TelemetryConfig:
     OTEL_TRACES_EXPORTER=none."""
 
     sampling_rate: float | None = None
-    """Fraction of root traces to record, from 0 to 1 (the default).
+    """Fraction of root traces to export, from 0 to 1 (the default).
 
     Child spans follow their parent's decision (OTEL_TRACES_SAMPLER,
-    OTEL_TRACES_SAMPLER_ARG).
+    OTEL_TRACES_SAMPLER_ARG). Between 0 and 1, failed, rejected and slow work is exported too.
     """
 
     sampler: "Sampler | None" = None
-    """Custom sampler; mutually exclusive with `sampling_rate`."""
+    """Custom sampler, which alone decides; mutually exclusive with `sampling_rate`."""
 
     protocol: Protocol | None = None
     """``http/protobuf``, ``http/json`` or ``grpc`` (OTEL_EXPORTER_OTLP_PROTOCOL). The

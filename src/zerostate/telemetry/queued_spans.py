@@ -9,14 +9,9 @@ from opentelemetry.util.types import AnyValue
 
 from zerostate.telemetry.export.lost_spans import MARKER, Loss, Place
 from zerostate.telemetry.recorder import RecordedSpan
+from zerostate.telemetry.recorder.span_size import OBJECT_BYTES, span_bytes
 from zerostate.telemetry.recorder.wire import delimited, key_values
 from zerostate.telemetry.sharing import ForwardedSpan, encode_forwarded
-
-_OBJECT_BYTES: Final = 400
-"""Memory of a span, an event or a link without attributes, on 64-bit CPython."""
-
-_VALUE_BYTES: Final = 80
-"""Memory of an attribute or an element, apart from its characters."""
 
 _INTERNAL: Final = b"\x30\x01"
 _pack_times: Final = Struct("<BQBQ").pack
@@ -25,24 +20,8 @@ _pack_times: Final = Struct("<BQBQ").pack
 def estimated_bytes(span: RecordedSpan | ForwardedSpan) -> int:
     """Return the memory that a queued span retains."""
     if isinstance(span, ForwardedSpan):
-        return _OBJECT_BYTES + len(span.span)
-    size_bytes = _OBJECT_BYTES + _value_bytes(span.raw_attributes)
-    if (detail := span.detail) is not None:
-        size_bytes += _OBJECT_BYTES + len(detail.description or "")
-        parts = [each.attributes for each in detail.events]
-        parts += [each.attributes for each in detail.links]
-        size_bytes += sum(_OBJECT_BYTES + _value_bytes(each) for each in parts)
-    return size_bytes
-
-
-def _value_bytes(value: object) -> int:
-    if isinstance(value, str | bytes):
-        return _VALUE_BYTES + len(value)
-    if isinstance(value, dict):
-        value = list(value.values())  # another thread may still be setting an attribute
-    if isinstance(value, list | tuple):
-        return _VALUE_BYTES + sum(map(_value_bytes, value))
-    return _VALUE_BYTES
+        return OBJECT_BYTES + len(span.span)
+    return span_bytes(span)
 
 
 def place_of(span: RecordedSpan | ForwardedSpan) -> Place | None:

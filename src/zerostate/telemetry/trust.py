@@ -24,7 +24,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.telemetry.propagation import TraceCarrier
 from zerostate.telemetry.runtime.locks import ForkSafeLock
 from zerostate.telemetry.sampling.otel_state import otel_state, with_otel_state
-from zerostate.telemetry.sampling.restart import restart_trace_state
+from zerostate.telemetry.sampling.restart import RestartState, restart_trace_state
 from zerostate.telemetry.sampling.token_bucket import BucketTable, TokenBucket
 
 
@@ -388,7 +388,7 @@ def _restart_links(
         span.span_id,
         is_remote=True,
         trace_flags=TraceFlags(span.trace_flags & ~TraceFlags.SAMPLED),
-        trace_state=restart_trace_state(span) if keeps_randomness else None,
+        trace_state=restart_trace_state(span) if keeps_randomness else RestartState(),
     )
     return (Link(linked, dict(attributes)),)
 

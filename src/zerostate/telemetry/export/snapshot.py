@@ -108,7 +108,8 @@ class LedgerSnapshot:
     """Spans that are still open: ``started == ended + live``."""
     ended: int
     sampled_out: int
-    """Spans that were never recorded; not included in the other counts."""
+    """Spans that sampling has dropped; not included in the other counts. Those that
+    wait for the outcome of their work are not counted yet."""
     discarded: int = 0
     """Spans deliberately discarded when they ended, such as those of a lost race to
     join a guild; not included in the other counts."""

@@ -22,7 +22,7 @@ from zerostate.telemetry.profiling.known_frames import recognise
 from zerostate.telemetry.profiling.skid import GilWait, corrected
 from zerostate.telemetry.profiling.stacks import Samples, Sites
 from zerostate.telemetry.recorder import RecordedSpan
-from zerostate.telemetry.recorder.bits import SAMPLED
+from zerostate.telemetry.recorder.bits import DEFERRED, SAMPLED
 from zerostate.telemetry.recorder.detail import SpanDetail, SpanEvent
 from zerostate.telemetry.recorder.open_spans import OpenSpans
 from zerostate.telemetry.recorder.warn_once import OnceLogger
@@ -181,7 +181,9 @@ class StackSampler:
         elapsed_ns = max(0, now_ns - deferred_ns - self._sampled_ns)
         self._sampled_ns += elapsed_ns
         owners = self._open_spans.owners.copy()
-        spans = {span.span_id: span for span in owners if span.bits & SAMPLED}
+        spans = {
+            span.span_id: span for span in owners if span.bits & (SAMPLED | DEFERRED)
+        }
         if not spans:
             return THRESHOLD_S
         cpu_before_ns, self._cpu_ns = self._cpu_ns, _thread_cpu_ns()

@@ -84,9 +84,12 @@ class RootSpan:
 
     @property
     def trace_id(self) -> str:
-        """The trace id in hex, or empty if the span is not sampled."""
-        ids = self._span.get_span_context()
-        return f"{ids.trace_id:032x}" if ids.trace_flags.sampled else ""
+        """The trace id in hex, or empty unless the span is known to be exported."""
+        span, ids = self._span, self._span.get_span_context()
+        is_kept = ids.trace_flags.sampled or (
+            isinstance(span, RecordedSpan) and span.is_kept()
+        )
+        return f"{ids.trace_id:032x}" if is_kept else ""
 
     @property
     def is_parent(self) -> bool:

@@ -31,6 +31,9 @@ DISCARDED: Final = 64
 WORK: Final = 128
 """The span is a request or a job, which fails if it is aborted."""
 
+DEFERRED: Final = 256
+"""The span belongs to a `LocalTrace`, whose outcome decides whether it is exported."""
+
 DEFAULT_OPTIONS: Final = RECORDS_EXCEPTIONS | SETS_STATUS
 
 TRACE_FLAGS: Final = tuple(TraceFlags(bits) for bits in range(FLAGS_MASK + 1))

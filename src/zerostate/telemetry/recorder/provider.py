@@ -21,11 +21,14 @@ from zerostate.telemetry.recorder.scope import Scope
 from zerostate.telemetry.recorder.span import RecordedSpan
 from zerostate.telemetry.recorder.tracer import RecorderTracer
 from zerostate.telemetry.runtime.locks import ForkSafeLock
+from zerostate.telemetry.sampling.by_outcome import ByOutcome
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.resources import Resource
     from opentelemetry.sdk.trace import SpanProcessor
 
+    from zerostate.clock import Clock
+    from zerostate.telemetry.recorder.deferred.local_traces import LocalTraces
     from zerostate.telemetry.sampling import Sampler
     from zerostate.telemetry.sanitising import Sanitiser
 
@@ -71,6 +74,7 @@ class RecorderProvider(TracerProvider):
         logger: Receives one warning per kind of API misuse.
         sanitiser: Redacts the data that span processors read; None disables this.
         export_urls: Endpoints of `sink`, used to warn about duplicate exporters.
+        clock: Times the budgets and waits of sampling by outcome.
     """
 
     def __init__(
@@ -84,6 +88,7 @@ class RecorderProvider(TracerProvider):
         logger: logging.Logger | None = None,
         sanitiser: "Sanitiser | None" = None,
         export_urls: Iterable[str] = (),
+        clock: "Clock | None" = None,
     ) -> None:
         self._sink: Final = sink
         self._core: Final = RecorderCore(
@@ -96,6 +101,7 @@ class RecorderProvider(TracerProvider):
         )
         self._processors: Final = Processors(self._core, export_urls)
         self._verdicts: Final = SamplingDecider(sampler, self._core.once)
+        self.local_traces: Final = _local_traces(self._core, sampler, clock)
         self._lock: Final = ForkSafeLock()
         self._tracers: dict[_Key, RecorderTracer] = {}
         self.open_spans: Final = self._core.open_spans
@@ -141,7 +147,9 @@ class RecorderProvider(TracerProvider):
             tracer = self._tracers.get(key)
             if tracer is None:
                 scope = Scope(name, version, url, cleaned)
-                tracer = RecorderTracer(self._core, scope, self._verdicts)
+                tracer = RecorderTracer(
+                    self._core, scope, self._verdicts, self.local_traces
+                )
                 if len(self._tracers) < MAX_TRACERS:
                     self._tracers[key] = tracer
             return tracer
@@ -171,6 +179,8 @@ class RecorderProvider(TracerProvider):
                 still be flushing.
         """
         deadline_s = monotonic() + timeout_millis / 1000
+        if self.local_traces is not None:
+            self.local_traces.flush()
         done = True
         if isinstance(self._sink, Drainable):
             done = self._sink.force_flush(max(0.0, deadline_s - monotonic()))
@@ -182,10 +192,24 @@ class RecorderProvider(TracerProvider):
         Spans can still be created afterwards; the sink decides how to handle them.
         """
         deadline_s = monotonic() + timeout_s
+        if self.local_traces is not None:
+            self.local_traces.close()
         done = True
         if isinstance(self._sink, Drainable):
             done = self._sink.shutdown(timeout_s)
         return self._processors.shutdown(max(0.0, deadline_s - monotonic())) and done
+
+
+def _local_traces(
+    core: RecorderCore, sampler: "Sampler", clock: "Clock | None"
+) -> "LocalTraces | None":
+    if not isinstance(sampler, ByOutcome) or core.put is None:
+        return None
+    from zerostate.telemetry.recorder.deferred.local_traces import (  # noqa: PLC0415  # loads the tables of conventions
+        LocalTraces,
+    )
+
+    return LocalTraces(core, clock)
 
 
 def _cleaned(resource: Mapping[str, AnyValue]) -> Mapping[str, AnyValue]:

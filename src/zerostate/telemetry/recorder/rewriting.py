@@ -14,7 +14,12 @@ from opentelemetry.util.types import AnyValue
 from typing_extensions import override
 
 from zerostate.telemetry.recorder.attributes import clean_mapping, evict, store
-from zerostate.telemetry.recorder.bits import FLAGS_MASK, PARENT_REMOTE
+from zerostate.telemetry.recorder.bits import (
+    DEFERRED,
+    DISCARDED,
+    FLAGS_MASK,
+    PARENT_REMOTE,
+)
 from zerostate.telemetry.recorder.coerce import as_text, as_time_ns
 from zerostate.telemetry.recorder.detail import SpanEvent, SpanLink
 from zerostate.telemetry.recorder.origin import Origin
@@ -107,6 +112,8 @@ class RewritableView(ReadableView):
         self.trace_id, self.span_id = context.trace_id, context.span_id
         self.trace_state = context.trace_state
         self.bits = self.bits & ~FLAGS_MASK | context.trace_flags & FLAGS_MASK
+        if self.bits & DEFERRED and not context.trace_flags.sampled:
+            self.bits |= DISCARDED
         self.built_context = context
 
     @property

@@ -20,6 +20,7 @@ from zerostate.telemetry.sampling import (
     Query,
     Sampler,
 )
+from zerostate.telemetry.sampling.by_outcome import ByOutcome
 
 if TYPE_CHECKING:
     from zerostate.telemetry.recorder.warn_once import OnceLogger
@@ -50,6 +51,7 @@ class SamplingDecider:
     def __init__(self, sampler: Sampler, once: "OnceLogger") -> None:
         self._sampler: Final = sampler
         self._once: Final = once
+        sampler = sampler.head if isinstance(sampler, ByOutcome) else sampler
         self.follows_parent: Final = (
             isinstance(sampler, ParentBased) and sampler.only_follows
         )

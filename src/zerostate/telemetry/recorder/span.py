@@ -8,7 +8,7 @@ import sys
 from collections.abc import Mapping
 from time import time_ns
 from types import TracebackType
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from opentelemetry.trace import Span, SpanContext, Status, StatusCode
 from opentelemetry.util.types import AnyValue, Attributes
@@ -23,6 +23,7 @@ from zerostate.telemetry.recorder.attributes import (
     store,
 )
 from zerostate.telemetry.recorder.bits import (
+    DEFERRED,
     DISCARDED,
     ENDING,
     RECORDS_EXCEPTIONS,
@@ -64,7 +65,17 @@ class RecordedSpan(RewritableView, Span):
     after `end` are ignored, with one warning per method.
     """
 
-    __slots__ = ()
+    __slots__ = ("local_trace",)
+
+    local_trace: Any
+    """The `LocalTrace` of a `DEFERRED` span; importing that class would create a cycle."""
+
+    def is_kept(self) -> bool:
+        """Return whether the span is already known to be exported when it ends."""
+        if self.bits & (DEFERRED | DISCARDED | SAMPLED) != DEFERRED:
+            return bool(self.bits & SAMPLED)
+        verdict = self.local_trace.verdict
+        return verdict is not None and verdict.is_kept
 
     @override
     def is_recording(self) -> bool:
@@ -327,6 +338,9 @@ class RecordedSpan(RewritableView, Span):
             pass
         if origin.core.processors:
             origin.core.on_end(self)
+        if self.bits & DEFERRED:
+            self.local_trace.add(self, ended)
+            return
         # Loaded before the calls: CPython does not specialise a call of a slot's value.
         count_ended, put = origin.count_ended, origin.put
         count_ended()

@@ -11,6 +11,8 @@ from typing_extensions import override
 
 from zerostate.telemetry.recorder.bits import (
     DEFAULT_OPTIONS,
+    DEFERRED,
+    DISCARDED,
     FLAGS_MASK,
     RANDOM,
     RECORDS_EXCEPTIONS,
@@ -30,16 +32,20 @@ from zerostate.telemetry.recorder.sampling_decision import (
 from zerostate.telemetry.recorder.span import RecordedSpan
 from zerostate.telemetry.recorder.unrecorded import UnrecordedSpan
 from zerostate.telemetry.runtime.runtime_context import SPAN_KEY, get_context
-from zerostate.telemetry.sampling.otel_state import RANDOMNESS_MASK
+from zerostate.telemetry.sampling.otel_state import RANDOMNESS_MASK, otel_state
 from zerostate.telemetry.suppression import is_suppressed, suppressed_span
 
 if TYPE_CHECKING:
     from opentelemetry.trace import TraceState
 
     from zerostate.telemetry.recorder.core import RecorderCore
+    from zerostate.telemetry.recorder.deferred.local_traces import LocalTraces
     from zerostate.telemetry.recorder.scope import Scope
 
 _ROOT_BITS: Final = SAMPLED | RANDOM | DEFAULT_OPTIONS
+_FATE_BITS: Final = SAMPLED | DEFERRED
+_INHERITED_BITS: Final = FLAGS_MASK | DEFERRED
+_WAITING_BITS: Final = DEFERRED | DISCARDED
 _INTERNAL: Final = SpanKind.INTERNAL
 _WORK_KINDS: Final[tuple[SpanKind, ...]] = (SpanKind.SERVER, SpanKind.CONSUMER)
 
@@ -52,6 +58,7 @@ class RecorderTracer(Tracer):
         "core",
         "follows_parent",
         "leaves_out_roots",
+        "local_traces",
         "open_spans",
         "origin",
         "records_children",
@@ -61,10 +68,15 @@ class RecorderTracer(Tracer):
     )
 
     def __init__(
-        self, core: "RecorderCore", scope: "Scope", verdicts: SamplingDecider
+        self,
+        core: "RecorderCore",
+        scope: "Scope",
+        verdicts: SamplingDecider,
+        local_traces: "LocalTraces | None" = None,
     ) -> None:
         self.origin: Final = Origin(core, scope)
         self.verdicts: Final = verdicts
+        self.local_traces: Final = local_traces
         # Copied to save an attribute lookup on the hot path.
         self.core: Final = core
         self.open_spans: Final = core.open_spans
@@ -129,6 +141,7 @@ class RecorderTracer(Tracer):
             links = self._links(links)
         kind = kind if kind is _INTERNAL or type(kind) is SpanKind else _INTERNAL
         span: RecordedSpan
+        local = None
         if parent is None and links is None and self.records_roots:
             span = RecordedSpan()
             span.trace_id = random_bits(TRACE_ID_BITS) or 1
@@ -137,7 +150,7 @@ class RecorderTracer(Tracer):
             span.trace_state = span.given_parent = None
         elif (
             type(parent) is RecordedSpan
-            and parent.bits & SAMPLED
+            and parent.bits & _FATE_BITS == SAMPLED
             and (
                 self.follows_parent
                 or (self.records_children and parent.trace_state is None)
@@ -149,6 +162,18 @@ class RecorderTracer(Tracer):
             span.bits = parent.bits & FLAGS_MASK | DEFAULT_OPTIONS
             span.trace_state = parent.trace_state
             span.given_parent = None
+        elif (
+            type(parent) is RecordedSpan
+            and parent.bits & _WAITING_BITS == DEFERRED
+            and self.local_traces is not None
+        ):
+            span = RecordedSpan()
+            span.trace_id = parent.trace_id
+            span.parent_id = parent.span_id
+            span.bits = parent.bits & _INHERITED_BITS | DEFAULT_OPTIONS
+            span.trace_state = parent.trace_state
+            span.given_parent = None
+            local = parent.local_trace
         elif parent is None and links is None and self.leaves_out_roots:
             return self._unrecorded_span(random_bits(TRACE_ID_BITS) or 1, RANDOM, None)
         elif type(parent) is UnrecordedSpan and self.follows_parent:
@@ -157,19 +182,23 @@ class RecorderTracer(Tracer):
             )
         elif parent is None and links is None and (rule := self.root_probability):
             trace_id = random_bits(TRACE_ID_BITS) or 1
-            if trace_id & RANDOMNESS_MASK < rule.threshold:
+            is_sampled = trace_id & RANDOMNESS_MASK >= rule.threshold
+            deferred = 0 if self.local_traces is None else DEFERRED
+            if not (is_sampled or deferred):
                 return self._unrecorded_span(trace_id, RANDOM, None)
             span = RecordedSpan()
             span.trace_id = trace_id
             span.parent_id = 0
-            span.bits = _ROOT_BITS
-            span.trace_state = rule.trace_state
+            span.bits = RANDOM | DEFAULT_OPTIONS | is_sampled | deferred
+            span.trace_state = rule.trace_state if is_sampled else None
             span.given_parent = None
         elif type(parent) is ExcludedSpan:
             return parent
         else:
             verdict = self.verdicts.decide(parent, name, kind, attributes, links or ())
-            if not verdict.is_recorded:
+            if self.local_traces is not None and _may_wait(parent, verdict):
+                verdict = verdict._replace(bits=verdict.bits | DEFERRED)
+            elif not verdict.is_recorded:
                 return self._unrecorded_span(
                     verdict.trace_id, verdict.bits & FLAGS_MASK, verdict.trace_state
                 )
@@ -193,10 +222,17 @@ class RecorderTracer(Tracer):
             span.bits &= ~RECORDS_EXCEPTIONS
         if not set_status_on_exception:
             span.bits &= ~SETS_STATUS
-        # Loaded before the call: CPython does not specialise a call of a slot's value.
-        count_started = self.origin.count_started
-        count_started()
         span.start_time = time_ns() if start_time is None else as_time_ns(start_time)
+        if not span.bits & DEFERRED:
+            # Loaded before the call: CPython does not specialise a call of a slot's value.
+            count_started = self.origin.count_started
+            count_started()
+        elif local is not None and local.verdict is None:
+            span.local_trace = local
+            local.open_count += 1
+        elif self.local_traces is not None:
+            local = span.local_trace = self.local_traces.of(span, local)
+            local.open_count += 1
         open_spans = self.open_spans
         owners = open_spans.owners
         current_owner = open_spans.current_owner
@@ -234,6 +270,17 @@ class RecorderTracer(Tracer):
             "context", "telemetry: context must be a Context, got %r", type(context)
         )
         return get_context().get(SPAN_KEY)
+
+
+def _may_wait(parent: object, verdict: SamplingOutcome) -> bool:
+    """Return whether the outcome of a new entry span may change the decision or its weight."""
+    if type(parent) is UnrecordedSpan:
+        return False
+    if type(parent) is RecordedSpan and parent.bits & DISCARDED:
+        return False
+    state = verdict.trace_state
+    is_certain = verdict.bits & SAMPLED and state and otel_state(state).threshold == 0
+    return not is_certain
 
 
 def _span_from_result(verdict: SamplingOutcome) -> RecordedSpan:

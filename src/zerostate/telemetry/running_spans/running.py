@@ -14,7 +14,7 @@ from opentelemetry.trace import Span, TracerProvider
 from zerostate.clock import Clock, SystemClock
 from zerostate.telemetry.export import DestinationConfig
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
-from zerostate.telemetry.recorder.bits import SAMPLED
+from zerostate.telemetry.recorder.bits import DEFERRED
 from zerostate.telemetry.recorder.encode import SpanEncoder
 from zerostate.telemetry.recorder.open_span_copy import abridge, copy_open_span
 from zerostate.telemetry.recorder.open_spans import OpenSpans
@@ -173,6 +173,8 @@ class RunningSpanReporter:
             )
         is_ended = span.end_time is not None
         copy = copy_open_span(span, now_ns)
+        if span.bits & DEFERRED:
+            copy = span.local_trace.as_exported(copy)
         if self._stack_sampler is not None:
             self._stack_sampler.annotate_copy(copy, is_running=not is_ended)
         traces = self._encoder.encode([copy]).payload
@@ -250,7 +252,7 @@ def announce_span(span: Span) -> None:
 
     Never blocks. Does nothing unless the span's provider reports its running spans.
     """
-    if isinstance(span, RecordedSpan) and span.bits & SAMPLED:
+    if isinstance(span, RecordedSpan) and span.is_kept():
         for open_spans, reference in list(_REPORTERS.items()):
             if span in open_spans.owners and (reporter := reference()) is not None:
                 reporter.announce(span)
@@ -260,9 +262,7 @@ def _sampled(open_spans: OpenSpans, started_by_ns: int) -> list[RecordedSpan]:
     return [
         span
         for span in open_spans.spans()
-        if span.start_time <= started_by_ns
-        and span.bits & SAMPLED
-        and span.end_time is None
+        if span.start_time <= started_by_ns and span.is_kept() and span.end_time is None
     ]
 
 

@@ -23,7 +23,7 @@ class RestartState(W3CTraceState):
     """Tracestate of a link whose randomness the new root should inherit.
 
     A distinct type that untrusted input cannot produce: samplers ignore the tracestate
-    of all other links, which a peer may control.
+    of all other links, which a peer may control. An empty one withholds the randomness.
     """
 
 
@@ -40,6 +40,22 @@ def restart_trace_state(linked: SpanContext) -> W3CTraceState:
 def restart_randomness(links: Sequence[Link]) -> int | None:
     """Return the randomness that a root span inherits from `links`, if any."""
     for link in links or ():
-        if isinstance(link.context.trace_state, RestartState):
+        state = link.context.trace_state
+        if isinstance(state, RestartState) and state:
             return randomness_of(link.context)
     return None
+
+
+def with_sender_randomness(links: Sequence[Link]) -> Sequence[Link]:
+    """Return the links of a job, so that it inherits the randomness of its first sender.
+
+    The links of a restarted trace are unchanged, because the trust policy has decided for them.
+    """
+    if not links or isinstance(links[0].context.trace_state, RestartState):
+        return links
+    sender = links[0].context
+    state = restart_trace_state(sender)
+    marked = SpanContext(
+        sender.trace_id, sender.span_id, sender.is_remote, sender.trace_flags, state
+    )
+    return (Link(marked, links[0].attributes), *links[1:])

@@ -15,12 +15,14 @@ from zerostate.telemetry.sampling.basic import (
     parent_based,
 )
 from zerostate.telemetry.sampling.contract import ComposableSampler, Sampler
+from zerostate.telemetry.setting_values import parse_boolean
 from zerostate.telemetry.variables import Settings, SettingSource, warn_once
 from zerostate.units import parse_number
 
 SAMPLER_VARIABLE: Final = "OTEL_TRACES_SAMPLER"
 ARGUMENT_VARIABLE: Final = "OTEL_TRACES_SAMPLER_ARG"
 SERVICE_VARIABLE: Final = "OTEL_SERVICE_NAME"
+OUTCOME_VARIABLE: Final = "ZEROSTATE_SAMPLE_BY_OUTCOME"
 
 DEFAULT_SAMPLER: Final = "parentbased_always_on"
 """Default of OTEL_TRACES_SAMPLER in the OpenTelemetry specification."""
@@ -131,6 +133,21 @@ def sampler_setting(settings: Settings, service_name: str = "") -> Sampler:
     source = SAMPLER_VARIABLE if valid.get(SAMPLER_VARIABLE) else "default"
     settings.origins.append(SettingSource("sampler", shown, source))
     return sampler
+
+
+def samples_by_outcome(head: Sampler, settings: Settings) -> bool:
+    """Return whether `head`, the sampler of a rate, should also keep failed and slow work."""
+    root = head.root if isinstance(head, ParentBased) else head
+    if not (isinstance(root, ConsistentProbability) and 0 < root.rate < 1):
+        return False
+    return settings.pick(
+        "sample_by_outcome",
+        None,
+        (OUTCOME_VARIABLE,),
+        parse_boolean,
+        default=True,
+        show=lambda is_on: str(is_on).lower(),
+    )
 
 
 def _first(environ: Mapping[str, str], names: Iterable[str]) -> str:

@@ -15,7 +15,8 @@ from zerostate.telemetry.config import BatchConfig, TelemetryConfig
 from zerostate.telemetry.export.destination import DEFAULT_TIMEOUT_S
 from zerostate.telemetry.recorder.limits import DEFAULT_COUNT, SpanLimits
 from zerostate.telemetry.sampling import AlwaysOff, Sampler, parent_based
-from zerostate.telemetry.sampling.settings import sampler_setting
+from zerostate.telemetry.sampling.by_outcome import ByOutcome
+from zerostate.telemetry.sampling.settings import sampler_setting, samples_by_outcome
 from zerostate.telemetry.setting_values import (
     as_ms,
     is_http_url,
@@ -342,12 +343,16 @@ def _sampler(config: TelemetryConfig, settings: Settings, service_name: str) -> 
         )
         return _adapt_sampler(config.sampler, settings)
     if rate is None:
-        return sampler_setting(settings, service_name)
+        return _by_outcome(sampler_setting(settings, service_name), settings)
     settings.origins.append(SettingSource("sampling_rate", str(rate), "argument"))
     if is_number(rate) and 0.0 <= rate <= 1.0:
-        return parent_based(rate)
+        return _by_outcome(parent_based(rate), settings)
     settings.problems.append(f"sampling_rate: {rate!r} is not between 0 and 1")
     return AlwaysOff()
+
+
+def _by_outcome(head: Sampler, settings: Settings) -> Sampler:
+    return ByOutcome(head) if samples_by_outcome(head, settings) else head
 
 
 def _adapt_sampler(sampler: object, settings: Settings) -> Sampler:
