@@ -13,6 +13,7 @@ import os
 import signal
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 from benchmarks.accuracy.real_applications.installation import install
@@ -43,6 +44,11 @@ def main() -> None:
         metavar=("BASELINE", "FAULT", "GAP"),
         help="use these durations in seconds, and omit the harmless events",
     )
+    parser.add_argument(
+        "--sampling-rate",
+        type=float,
+        help="trace with `zerostate run`, and sample at this rate",
+    )
     parser.add_argument("--build-dir", type=Path, default=BUILD_DIR)
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
@@ -53,6 +59,8 @@ def main() -> None:
         f"benchmarks.accuracy.real_applications.{name}.definition"
     )
     application, build_dir = module.APPLICATION, arguments.build_dir.resolve()
+    if (rate := arguments.sampling_rate) is not None:
+        application = replace(application, tracer_command=None, sampling_rate=rate)
 
     if not arguments.isolated:
         install(application, build_dir)

@@ -67,6 +67,8 @@ class Application:
     scheduler_command: str | None = None
     tracer_command: str | None = None
     """A replacement for `zerostate run`."""
+    sampling_rate: float = 1
+    """The share of traces that the proxy and each process sample."""
     variables: Mapping[str, str] = field(default_factory=dict)
     populate: Callable[[Callable[[Route], None]], None] | None = None
     """A function that creates content by passing requests to its argument."""

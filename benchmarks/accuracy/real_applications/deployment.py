@@ -57,7 +57,9 @@ class Deployment:
         self.replicas: list[Process] = []
         self.worker: Process | None = None
         self._scheduler: Process | None = None
-        self._proxy = Proxy(run_dir / "proxy", tools_dir, log_dir)
+        self._proxy = Proxy(
+            run_dir / "proxy", tools_dir, log_dir, application.sampling_rate
+        )
         self._cleanup = cleanup
         self._installation_dir = build_dir / application.name
         self.site_dir = run_dir / "site"
@@ -152,6 +154,8 @@ class Deployment:
         resource = {
             "OTEL_SERVICE_NAME": service,
             "OTEL_RESOURCE_ATTRIBUTES": f"service.version={self.version}",
+            "OTEL_TRACES_SAMPLER": "parentbased_traceidratio",
+            "OTEL_TRACES_SAMPLER_ARG": str(self.application.sampling_rate),
         }
         health = Route(0, self.application.health_path)
         process = Process(

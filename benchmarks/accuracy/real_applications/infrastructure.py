@@ -103,7 +103,9 @@ class Cache(RelayedServer):
 
 
 class Proxy(Process):
-    def __init__(self, directory: Path, tools_dir: Path, log_dir: Path) -> None:
+    def __init__(
+        self, directory: Path, tools_dir: Path, log_dir: Path, sampling_rate: float
+    ) -> None:
         directory.mkdir()
         self._directory = directory
         receiver = f"http://{HOST}:{OTLP_PORT}/v1"
@@ -116,6 +118,7 @@ class Proxy(Process):
             "--providers.providersThrottleDuration=100ms",
             f"--serversTransport.forwardingTimeouts.responseHeaderTimeout={PROXY_TIMEOUT_S}s",
             f"--tracing.otlp.http.endpoint={receiver}/traces",
+            f"--tracing.sampleRate={sampling_rate}",
             f"--metrics.otlp.http.endpoint={receiver}/metrics",
         ]
         super().__init__(
