@@ -34,6 +34,9 @@ WORK: Final = 128
 DEFERRED: Final = 256
 """The span belongs to a `LocalTrace`, whose outcome decides whether it is exported."""
 
+ENTRY: Final = 512
+"""The span is the first of its `LocalTrace`."""
+
 DEFAULT_OPTIONS: Final = RECORDS_EXCEPTIONS | SETS_STATUS
 
 TRACE_FLAGS: Final = tuple(TraceFlags(bits) for bits in range(FLAGS_MASK + 1))

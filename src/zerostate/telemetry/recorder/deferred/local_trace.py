@@ -9,12 +9,11 @@ from typing import Final, NamedTuple, Protocol, final
 
 from opentelemetry.trace import TraceState
 
-from zerostate.telemetry.recorder.bits import DISCARDED, SAMPLED
+from zerostate.telemetry.recorder.bits import DISCARDED, ENTRY, SAMPLED
 from zerostate.telemetry.recorder.deferred.reasons import (
     NOTABLE_KEYS,
     Reason,
     reason_of,
-    reason_of_plain,
 )
 from zerostate.telemetry.recorder.span import RecordedSpan
 from zerostate.trace_analysis.reading.tables.conventions import MIN_WAIT_NS
@@ -60,7 +59,6 @@ class LocalTrace:
 
     __slots__ = (
         "end_ns",
-        "entry_id",
         "has_entry_ended",
         "held",
         "is_sampled",
@@ -75,8 +73,8 @@ class LocalTrace:
     )
 
     def __init__(self, owner: Owner, entry: RecordedSpan) -> None:
+        entry.bits |= ENTRY
         self.owner: Final = owner
-        self.entry_id: Final = entry.span_id
         self.trace_id: Final = entry.trace_id
         self.trace_state: Final = entry.trace_state
         self.is_sampled: Final = bool(entry.bits & SAMPLED)
@@ -90,15 +88,19 @@ class LocalTrace:
 
     def add(self, span: RecordedSpan, end_ns: int) -> None:
         """Take a span that has ended. Never raises."""
-        if is_entry := span.span_id == self.entry_id:
+        if span.bits & ENTRY:
             self.name, self.has_entry_ended = span.name, True
         if not span.bits & DISCARDED:
             if end_ns > self.end_ns:  # noqa: PLR1730  # faster than `max`
                 self.end_ns = end_ns
             duration_ns = end_ns - span.start_time
-            is_plain = span.detail is None and duration_ns < MIN_WAIT_NS
-            if not (is_plain and NOTABLE_KEYS.isdisjoint(span.raw_attributes)):
-                self._judge(span, duration_ns, is_plain=is_plain, is_entry=is_entry)
+            is_notable = (
+                span.detail is not None
+                or duration_ns >= MIN_WAIT_NS
+                or not NOTABLE_KEYS.isdisjoint(span.raw_attributes)
+            )
+            if is_notable and (reason := reason_of(span, duration_ns)):
+                self.note(reason)
             self.held.append(span)
         self.open_count -= 1
         if not self.open_count:
@@ -111,21 +113,6 @@ class LocalTrace:
     def note(self, reason: Reason) -> None:
         """Add a reason to keep this work, unless it has been decided."""
         self.reason = max(self.reason, reason)
-
-    def _judge(
-        self, span: RecordedSpan, duration_ns: int, *, is_plain: bool, is_entry: bool
-    ) -> None:
-        try:
-            if is_plain:
-                reason = reason_of_plain(span, is_entry=is_entry)
-            else:
-                reason = reason_of(span, duration_ns, is_entry=is_entry)
-        except Exception as exc:  # noqa: BLE001  # must not reach the application; logged
-            message = "telemetry: cannot read the outcome of a span"
-            span.origin.core.once.failed(exc, "outcome", message)
-            reason = Reason.ERROR
-        if reason:
-            self.note(reason)
 
     def release(self, verdict: Verdict) -> None:
         """Export or drop the spans that have ended, which are counted only now."""

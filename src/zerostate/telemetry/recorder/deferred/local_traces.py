@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final, final
 
 from zerostate.clock import Clock, SystemClock
-from zerostate.telemetry.recorder.bits import DEFERRED, WORK
+from zerostate.telemetry.recorder.bits import DEFERRED, ENTRY, WORK
 from zerostate.telemetry.recorder.core import RecorderCore
 from zerostate.telemetry.recorder.deferred.local_trace import (
     SAMPLED_IN,
@@ -177,7 +177,7 @@ class LocalTraces:
         for span in open_spans.spans():
             if span.bits & DEFERRED:
                 running.add(local := span.local_trace)
-                if span.span_id == local.entry_id:
+                if span.bits & ENTRY:
                     local.name = span.name
         return running
 

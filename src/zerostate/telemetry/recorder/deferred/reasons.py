@@ -5,7 +5,7 @@ from typing import Final
 
 from opentelemetry.trace import StatusCode
 
-from zerostate.telemetry.recorder.bits import WORK
+from zerostate.telemetry.recorder.bits import ENTRY, WORK
 from zerostate.telemetry.recorder.span import RecordedSpan
 from zerostate.trace_analysis.reading import roles, signs
 from zerostate.trace_analysis.reading.span_kind import Kind
@@ -14,12 +14,13 @@ from zerostate.trace_analysis.reading.standard_form import (
     standard_form,
     with_event_facts,
 )
+from zerostate.trace_analysis.reading.tables.conventions import MIN_WAIT_NS
 
 NOTABLE_KEYS: Final = frozenset(signs.NOTABLE_KEYS)
 """A short span that has none of these attributes, no status and no event has succeeded."""
 
 MAX_SUCCESSES: Final = 1_024
-MAX_VALUE_CHARS: Final = 64
+MAX_KEY_CHARS: Final = 512
 """Limits of the cache of successful statuses, which together allow less than 1 MB."""
 
 _successes: Final[set[tuple[object, ...]]] = set()
@@ -35,38 +36,50 @@ class Reason(IntEnum):
     FAILED = 3
 
 
-def reason_of(span: RecordedSpan, duration_ns: int, *, is_entry: bool) -> Reason:
-    """Return the reason that an ended span gives to keep its work, apart from its slowness."""
-    facts = _facts(span, duration_ns)
-    read = standard_form(facts)
-    has_failed = read.error is not None
-    if roles.rejection(read.attributes, has_error_status=has_failed):
-        return Reason.ERROR
-    if not has_failed:
-        return Reason.NONE
-    role = roles.role_of(read.name, read.attributes, read.scope, is_server=False)
-    fails_work = is_entry or span.bits & WORK or role is not roles.Role.NONE
-    return Reason.FAILED if fails_work else Reason.ERROR
+# Loading an enum's member is slow.
+_NONE: Final = Reason.NONE
+_UNSET: Final = StatusCode.UNSET
+_ERROR: Final = StatusCode.ERROR
 
 
-def reason_of_plain(span: RecordedSpan, *, is_entry: bool) -> Reason:
-    """Like `reason_of`, but faster, for a short span without a status or events.
+def reason_of(span: RecordedSpan, duration_ns: int) -> Reason:
+    """Return the reason that an ended span gives to keep its work, apart from its slowness.
 
-    Nearly all such spans have the same few status codes, so their success is cached.
+    Nearly all spans have one of a few status codes, so their success is cached.
     """
-    attributes = span.raw_attributes
-    statuses = [(key, attributes[key]) for key in NOTABLE_KEYS.intersection(attributes)]
-    key = (span.origin.scope.name, span.kind.name, *statuses)
+    detail = span.detail
+    code = _UNSET if detail is None else detail.code
+    if duration_ns >= MIN_WAIT_NS or code is _ERROR or (detail and detail.events):
+        return _read(span, duration_ns)
+    statuses = map(span.raw_attributes.get, signs.NOTABLE_KEYS)
+    # The hash of an enum's member is slow.
+    key = (span.origin.scope.name, id(span.kind), id(code), *statuses)
     try:
         if key in _successes:
-            return Reason.NONE
+            return _NONE
     except TypeError:  # a map is not hashable
-        return reason_of(span, 0, is_entry=is_entry)
-    reason = reason_of(span, 0, is_entry=is_entry)
-    is_small = all(len(str(value)) <= MAX_VALUE_CHARS for _, value in statuses)
-    if not reason and is_small and len(_successes) < MAX_SUCCESSES:
+        return _read(span, duration_ns)
+    reason = _read(span, duration_ns)
+    if not reason and len(_successes) < MAX_SUCCESSES and len(str(key)) < MAX_KEY_CHARS:
         _successes.add(key)
     return reason
+
+
+def _read(span: RecordedSpan, duration_ns: int) -> Reason:
+    try:
+        read = standard_form(_facts(span, duration_ns))
+        has_failed = read.error is not None
+        if roles.rejection(read.attributes, has_error_status=has_failed):
+            return Reason.ERROR
+        if not has_failed:
+            return Reason.NONE
+        role = roles.role_of(read.name, read.attributes, read.scope, is_server=False)
+    except Exception as exc:  # noqa: BLE001  # must not reach the application; logged
+        message = "telemetry: cannot read the outcome of a span"
+        span.origin.core.once.failed(exc, "outcome", message)
+        return Reason.ERROR
+    fails_work = span.bits & (ENTRY | WORK) or role is not roles.Role.NONE
+    return Reason.FAILED if fails_work else Reason.ERROR
 
 
 def _facts(span: RecordedSpan, duration_ns: int) -> SpanFacts:
