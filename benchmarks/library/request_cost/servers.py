@@ -37,6 +37,7 @@ _SAMPLING = {
     "OTEL_TRACES_SAMPLER": "parentbased_traceidratio",
     "OTEL_TRACES_SAMPLER_ARG": "0.1",
 }
+_HEAD_ONLY = {"ZEROSTATE_SAMPLE_BY_OUTCOME": "false"}
 _SDK = {
     "OTEL_PYTHON_CONFIGURATOR": "configurator",
     "OTEL_PYTHON_LOGGING_AUTO_INSTRUMENTATION_ENABLED": "true",
@@ -54,7 +55,9 @@ TRACERS = {
     "untraced": Tracer([], {}),
     "zerostate": Tracer(_ZEROSTATE, _OTLP),
     "zerostate-0.1": Tracer(_ZEROSTATE, _OTLP | _SAMPLING),
+    "head-only-0.1": Tracer(_ZEROSTATE, _OTLP | _SAMPLING | _HEAD_ONLY),
     "opentelemetry": Tracer(["opentelemetry-instrument"], _OTLP | _SDK),
+    "otel-0.1": Tracer(["opentelemetry-instrument"], _OTLP | _SDK | _SAMPLING),
     "sentry": Tracer([], {"SENTRY_DSN": "http://key@{receiver}/1"}),
     "ddtrace": Tracer(["ddtrace-run"], _DATADOG),
 }
