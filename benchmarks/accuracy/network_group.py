@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -41,11 +41,15 @@ class Group(Laboratory):
     """A free group with the settings of `node init` and `node join`, and a host per peer.
 
     The second requester and the executors with even numbers accept no connections, as if
-    they were behind NAT. Only the requesters export spans.
+    they were behind NAT. Only the requesters export spans. With a `sampling_rate`, they
+    submit single tasks, because jobs are not sampled.
     """
 
-    def __init__(self, directory: Path, seed: int) -> None:
+    def __init__(
+        self, directory: Path, seed: int, sampling_rate: float | None = None
+    ) -> None:
         super().__init__(directory, OTLP_PORT, seed, EXECUTORS)
+        self.sampling_rate = sampling_rate
         self.names = ["owner", *self.executors, *REQUESTERS]
         self.network = Network(self.names)
         self.ids: dict[str, str] = {}
@@ -79,6 +83,7 @@ class Group(Laboratory):
             workers=int(name in self.executors),
             otlp_endpoint=f"http://127.0.0.1:{OTLP_PORT}",
             ui_url=None,
+            sampling_rate=self.sampling_rate,
         )
         owner, host = self.ids["owner"], self.network.addresses["owner"]
         address = f"/ip4/{host}/tcp/{PEER_PORT}/p2p/{owner}"
@@ -101,6 +106,14 @@ class Group(Laboratory):
                 running.append(threading.Thread(target=self._log_job, args=arguments))
                 running[-1].start()
 
+    def _results(
+        self, client: Client, module: Path, inputs: list[bytes]
+    ) -> Iterable[TaskResult | BaseException]:
+        if self.sampling_rate is None:
+            return client.map(module, inputs, return_exceptions=True)
+        futures = [client.submit(module, each) for each in inputs]
+        return (each.exception() or each.result() for each in futures)
+
     def _log_job(self, requester: str, module: str, inputs: list[bytes]) -> None:
         """Run a job, and log what its client receives. Results arrive in input order."""
         names = {peer_id: name for name, peer_id in self.ids.items()}
@@ -109,9 +122,7 @@ class Group(Laboratory):
         try:
             with Client(self.directory / requester / "data") as client:
                 runner = client._runner  # noqa: SLF001  # `task map` prints these counts
-                for each in client.map(
-                    PROGRAMS / module, inputs, return_exceptions=True
-                ):
+                for each in self._results(client, PROGRAMS / module, inputs):
                     outcome = (
                         {"executor": names[each.executor]}
                         if isinstance(each, TaskResult)

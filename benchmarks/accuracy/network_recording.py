@@ -158,7 +158,7 @@ def labels(injections: list[Json], jobs: list[Json], ids: dict[str, str]) -> lis
 
 
 def record(directory: Path, arguments: argparse.Namespace) -> None:
-    group = Group(directory / "peers", arguments.seed)
+    group = Group(directory / "peers", arguments.seed, arguments.sampling_rate)
     stop, received, injections = threading.Event(), [], []
     with ExitStack() as cleanup:
         for name in REQUESTERS:
@@ -201,6 +201,11 @@ def main() -> None:
     parser.add_argument("--healthy-s", type=float, default=240)
     parser.add_argument("--fault-s", type=float, default=80)
     parser.add_argument("--recovery-s", type=float, default=90)
+    parser.add_argument(
+        "--sampling-rate",
+        type=float,
+        help="submit single tasks, and sample at this rate",
+    )
     arguments = parser.parse_args()
     if os.getpid() != 1:
         # As the first process of its namespace, it takes all others with it when it ends.
