@@ -312,6 +312,19 @@ def test_tasks_failing_verification_are_sampled(sampling: Make) -> None:
     assert len(harness.sink.spans()) == 3
 
 
+def test_job_is_kept_with_its_late_spans(sampling: Make) -> None:
+    peer = Resource(((attr.PEER_ID, "id-alice"),))
+    of_job = ((attr.JOB_ID, "job-1"),)
+    harness = sampling()
+    harness.send(span(1, name="task.run", attributes=of_job), span(2), resource=peer)
+    assert harness.decide() == {1}
+
+    harness.send(span(1, name="job.run", attributes=of_job), resource=peer)
+    harness.decide()
+
+    assert [each.trace_state for each in harness.sink.spans()] == ["", ""]
+
+
 FAILED_WORK = "{name: failures, type: failed_work}"
 
 

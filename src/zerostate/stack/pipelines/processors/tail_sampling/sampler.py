@@ -35,6 +35,7 @@ from zerostate.stack.pipelines.processors.tail_sampling.settings import (
 )
 from zerostate.stack.pipelines.processors.tail_sampling.span_predicates import (
     has_evidence,
+    is_of_job,
 )
 from zerostate.stack.pipelines.processors.tail_sampling.spool import (
     Decision,
@@ -49,6 +50,10 @@ MAX_OVERFLOW_TRACES: Final = 50_000
 """Number of traces allowed above `num_traces` until the next decision round: about 15 MB."""
 
 _REPLAY_BATCH_SIZE: Final = 4
+
+_IS_JOB: Final = -2
+_HAS_EVIDENCE: Final = -1
+"""The columns of the predicates that follow those of the policies."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -87,7 +92,7 @@ class Sampler:
         self._policies = PolicyEvaluator(
             settings.policies, stops_at_first=settings.sample_on_first_match
         )
-        self._predicates = (*self._policies.predicates, has_evidence)
+        self._predicates = (*self._policies.predicates, is_of_job, has_evidence)
         self._pending = PendingTraces(len(self._predicates))
         max_traces, cache = settings.num_traces, settings.decision_cache
         self._kept = DecisionIdCache(cache.sampled_cache_size or max_traces)
@@ -174,10 +179,11 @@ class Sampler:
         return accepted
 
     def with_evidence(self) -> SpoolLocations:
-        """Return the locations of the due traces that contain verifiable task evidence."""
+        """Return the locations of the due traces whose task evidence can decide their fate."""
         rows = self._due(self._clock.monotonic_ns())
+        matches = self._pending.traces(rows).matches
         return self._pending.spool_locations(
-            rows[self._pending.traces(rows).matches[:, -1]]
+            rows[matches[:, _HAS_EVIDENCE] & ~matches[:, _IS_JOB]]
         )
 
     def to_examine(self) -> SpoolLocations | None:
@@ -207,6 +213,8 @@ class Sampler:
         ids = ids_as_bytes(traces.ids)
         is_kept = self._pending.is_kept[rows]
         late = {ids[index]: index for index in is_kept.nonzero()[0].tolist()}
+        # A job's trace is the record of its cost and receipts, so peers never sample it either.
+        is_kept |= traces.matches[:, _IS_JOB]
         if failing:
             is_kept |= np.fromiter(
                 (trace_id in failing for trace_id in ids), bool, len(ids)

@@ -41,11 +41,17 @@ def span_predicate(policy: SimplePolicy) -> SpanPredicate | None:
     return factory and factory(getattr(policy, policy.type, None))
 
 
+def is_of_job(spans: SpanBatch) -> Numbers:
+    """Return a mask of the spans that name a job of the peer network."""
+    if not _has_peers(spans):
+        return np.zeros(len(spans), bool)
+    return spans.attribute(attr.JOB_ID).where(lambda value: value is not None)
+
+
 def has_evidence(spans: SpanBatch) -> Numbers:
     """Return a mask of the spans that carry a receipt, a payment or a verification result."""
     is_match = np.zeros(len(spans), bool)
-    # Only peers emit evidence, and checking the resources for a peer id is cheap.
-    if not any(_PEER_ID in resource for resource in spans.columns.resources):
+    if not _has_peers(spans):
         return is_match
     for key in _VERIFIED:
         is_match |= spans.attribute(key).where(lambda value: value is not None)
@@ -61,6 +67,11 @@ def has_evidence(spans: SpanBatch) -> Numbers:
         span_has_evidence[owners[is_evidence]] = True
         is_match |= span_has_evidence[spans.rows]
     return is_match
+
+
+def _has_peers(spans: SpanBatch) -> bool:
+    """Return whether a resource may have a peer id, which is cheaper than to examine spans."""
+    return any(_PEER_ID in resource for resource in spans.columns.resources)
 
 
 def _attribute(
