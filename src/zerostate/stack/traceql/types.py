@@ -65,6 +65,7 @@ class Intrinsic(StrEnum):
     TRACE_ID = "trace:id"
     TRACE_ROOT_NAME = "trace:rootName"
     TRACE_ROOT_SERVICE = "trace:rootService"
+    TRACE_STATE = "span:traceState"
     WEIGHT = "span:weight"
     WORK_KIND = "work:kind"
     WORK_NAME = "work:name"

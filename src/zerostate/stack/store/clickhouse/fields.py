@@ -71,6 +71,7 @@ _STRING_COLUMNS: Final = {
     Intrinsic.PARENT_ID: "ParentSpanId",
     Intrinsic.STATUS_MESSAGE: "StatusMessage",
     Intrinsic.TRACE_ID: "TraceId",
+    Intrinsic.TRACE_STATE: "TraceState",
 }
 _COMPUTED_COLUMNS: Final = {
     Intrinsic.DURATION: f"if(Duration >= {2**63}, 0, toInt64(Duration))",

@@ -44,6 +44,7 @@ _EVENT_COLUMNS: Final = {
 
 _COLUMNS: Final[Columns] = {
     "span_weight": Column(Field(Intrinsic.WEIGHT), Type.NUMBER),
+    "trace_state": Column(Field(Intrinsic.TRACE_STATE), Type.STRING),
     "status_text": Column(Field(Intrinsic.STATUS_MESSAGE), Type.STRING),
     "scope_name": Column(Field(Intrinsic.INSTRUMENTATION_NAME), Type.STRING),
     **{
@@ -58,7 +59,7 @@ _FIELDS: Final = {
     **dict.fromkeys(("duration_ns", "kind", "status"), pa.int64()),
     "span_weight": pa.float64(),
     "links": pa.list_(pa.struct({"trace_id": pa.binary(), "span_id": pa.binary()})),
-    **dict.fromkeys(("service", "operation", "scope_name"), pa.string()),
+    **dict.fromkeys(("service", "operation", "scope_name", "trace_state"), pa.string()),
     **dict.fromkeys(_EVENT_COLUMNS.values(), pa.string()),
     **dict.fromkeys(
         ("span_keys", "span_texts", "resource_keys", "resource_texts"),

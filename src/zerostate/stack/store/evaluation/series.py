@@ -111,11 +111,21 @@ def _evaluate_series(
             at_ns = row.span.start_ns + (row.span.duration_ns if query.by_end else 0)
             if query.start_ns <= at_ns < query.end_ns:
                 step = (at_ns - query.start_ns) // query.step_ns
-                weight = weight_of(row.span.trace_state) if query.extrapolate else 1
-                steps[step].append((row, tree, weight))
+                steps[step].append((row, tree, weight_in(query, row, tree)))
     if isinstance(series.measure, Compare):
         return _compare(series.measure, steps)
     return _aggregate_steps(query, series.measure, steps, estimated)
+
+
+def weight_in(query: SeriesQuery, row: StoredSpan, tree: TraceTree) -> float:
+    """Return the weight with which a span counts in a query."""
+    # A row without a span id stands for a log record, which no sampler has dropped.
+    if not (query.extrapolate and row.span.span_id):
+        return 1
+    for condition, starts_ns, weight in query.inferred_weights:
+        if row.span.start_ns in starts_ns and span_matches(condition, row, tree):
+            return weight
+    return weight_of(row.span.trace_state)
 
 
 def _aggregate_steps(

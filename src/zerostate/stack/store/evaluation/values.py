@@ -330,7 +330,7 @@ def scalars(value: AnyValue) -> Iterator[Value]:
                 yield item
 
 
-def _intrinsic(  # noqa: C901, PLR0912  # a table
+def _intrinsic(  # noqa: C901, PLR0912, PLR0915  # a table
     intrinsic: Intrinsic, row: StoredSpan, tree: TraceTree
 ) -> Iterator[Value]:
     span, root = row.span, tree.root
@@ -369,6 +369,8 @@ def _intrinsic(  # noqa: C901, PLR0912  # a table
             yield StatusCode(
                 span.status.code if span.status.code in tuple(StatusCode) else 0
             )
+        case Intrinsic.TRACE_STATE:
+            yield span.trace_state
         case Intrinsic.WEIGHT:
             yield weight_of(span.trace_state)
         case Intrinsic.STATUS_MESSAGE:

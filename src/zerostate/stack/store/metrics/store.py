@@ -149,6 +149,10 @@ class MetricStore:
         environments = sorted({row.service.environment for row in rows} - {""})
         return MetricListing(metrics, environments, is_truncated)
 
+    async def metrics_of_all(self, start_ns: int, end_ns: int) -> list[MetricInfo]:
+        """List the metrics with points in a range, separately for each environment."""
+        return await self._backend.metrics((), start_ns, end_ns)
+
     async def chart(self, query: ChartQuery) -> Chart | None:
         """Compute a chart, or return None if the service has no such metric in the range.
 

@@ -1,12 +1,12 @@
 """Query and result types of the span store."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from zerostate.stack.otlp import Resource, Scope, Span
 from zerostate.stack.store.model.coverage import Coverage
-from zerostate.stack.traceql.syntax import Metrics, SpansetExpression
+from zerostate.stack.traceql.syntax import Expression, Metrics, SpansetExpression
 from zerostate.stack.traceql.tags import TagCondition
 
 END_OF_TIME_NS: Final = 2**64 - 1
@@ -178,12 +178,21 @@ class SpanPage:
     is_partial: bool = False
 
 
+class InferredWeight(NamedTuple):
+    """The weight of the spans that start in a range and meet a condition, but do not record it."""
+
+    condition: Expression
+    starts_ns: range
+    weight: float
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SeriesQuery:
     """A TraceQL metrics range query over span start times in [`start_ns`, `end_ns`).
 
     `step_ns` is at least 1. After `timeout_s`, a partial result is returned. With
-    `extrapolate`, each span counts with its sampling weight. With `by_end`, the range and
+    `extrapolate`, each span counts with the first of `inferred_weights` that applies, or else
+    with its recorded sampling weight. With `by_end`, the range and
     the steps apply to end times, which ``compare()`` does not support. ``rate()``
     divides by the part of each step that is within `coverage`.
 
@@ -198,6 +207,7 @@ class SeriesQuery:
     step_ns: int
     timeout_s: float = DEFAULT_TIMEOUT_S
     extrapolate: bool = False
+    inferred_weights: tuple[InferredWeight, ...] = ()
     by_end: bool = False
     coverage: Coverage = field(default_factory=Coverage)
     sample_spans: int = 0
@@ -212,6 +222,12 @@ Label: TypeAlias = str | float | None
 """A label value, or None if the spans lack the grouping field."""
 
 Labels: TypeAlias = tuple[tuple[str, Label], ...]
+
+
+def is_in_groups(series: Labels, groups: Collection[Labels]) -> bool:
+    """Return whether a series is computed from any of some groups of a ``by`` clause."""
+    # A series starts with its group's labels; an ungrouped operand has none.
+    return any(series[:size] in groups for size in range(len(series) + 1))
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,6 +32,11 @@ CLICKHOUSE_WEIGHT: Final = (
 _THRESHOLD: Final = re.compile(THRESHOLD_PATTERN)
 
 
+def has_threshold(trace_state: str) -> bool:
+    """Return whether a span records its sampling probability, which may be 1."""
+    return bool(trace_state and _THRESHOLD.search(trace_state))
+
+
 def threshold_of(trace_state: str) -> int:
     """Return the rejection threshold, or 0 if it is missing or malformed."""
     match = _THRESHOLD.search(trace_state)

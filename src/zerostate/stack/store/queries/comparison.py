@@ -14,10 +14,10 @@ from zerostate.stack.store.evaluation.series import (
     TOTAL,
     Row,
     count_values,
+    weight_in,
 )
 from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.model.records import Label, SeriesQuery
-from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.queries.attribute_rows import (
     KEY,
     NUMBER,
@@ -132,7 +132,7 @@ def _load(
                     key = span.trace_id, span.span_id, span.kind, start_us
                     if key in batch:
                         start_ns, *_, is_selected, factor = batch[key]
-                        weight = weight_of(span.trace_state) if query.extrapolate else 1
+                        weight = weight_in(query, row, tree)
                         step = (start_ns - query.start_ns) // query.step_ns
                         yield step, is_selected, (row, tree, weight * factor)
 

@@ -21,14 +21,32 @@ WEIGHT: Final = exp.column("span_weight")
 
 
 def weight_columns(query: SeriesQuery) -> dict[str, Column]:
-    weight = Column(Field(Intrinsic.WEIGHT), Type.NUMBER)
-    return {WEIGHT.name: weight} if query.extrapolate else {}
+    if not query.extrapolate:
+        return {}
+    return {WEIGHT.name: Column(Field(Intrinsic.WEIGHT), Type.NUMBER)} | {
+        f"inferred{number}": Column(each.condition, Type.BOOLEAN)
+        for number, each in enumerate(query.inferred_weights)
+    }
+
+
+def span_weight(query: SeriesQuery) -> exp.Expr:
+    """Return the SQL equivalent of `weight_in`. The query must select `weight_columns`."""
+    if not query.inferred_weights:
+        return WEIGHT.copy()
+    choice = exp.case()
+    for number, (_, starts_ns, weight) in enumerate(query.inferred_weights):
+        is_during = exp.column("start_ns").between(starts_ns[0], starts_ns[-1])
+        applies = exp.and_(exp.column(f"inferred{number}"), is_during)
+        choice = choice.when(applies, exp.cast(exp.convert(weight), "DOUBLE"))
+    return choice.else_(WEIGHT.copy())
 
 
 def span_count(query: SeriesQuery) -> exp.Expr:
     """Return the SQL span count aggregate. The query must select `weight_columns`."""
     return (
-        exp.Sum(this=WEIGHT.copy()) if query.extrapolate else exp.Count(this=exp.Star())
+        exp.Sum(this=span_weight(query))
+        if query.extrapolate
+        else exp.Count(this=exp.Star())
     )
 
 

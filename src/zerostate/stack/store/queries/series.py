@@ -54,13 +54,13 @@ from zerostate.stack.store.queries.expressions import Column, not_null
 from zerostate.stack.store.queries.links import SqlLinks
 from zerostate.stack.store.queries.planner import select_in_range
 from zerostate.stack.store.queries.points import (
-    WEIGHT,
     Point,
     ended_before,
     group_by_ordinals,
     label_columns,
     pop_label,
     span_count,
+    span_weight,
     step_start,
     weight_columns,
 )
@@ -106,6 +106,7 @@ _MIN_CANDIDATES: Final = 10_000
 """The most frequent groups that ``topk`` receives. It breaks ties among them by label."""
 
 _VALUE: Final = exp.column("value")
+_WEIGHT: Final = exp.column("value_weight")
 
 
 def find_series(snapshot: BackendSnapshot, query: SeriesQuery) -> SeriesPage:
@@ -303,12 +304,14 @@ def _function_points(
     if measure.of is not None:
         columns[_VALUE.name] = Column(measure.of, Type.NUMBER)
         source = source.where(not_null(_VALUE))
+    weight = span_weight(query)
     if query.extrapolate and measure.function == "quantile_over_time":
-        statement = _weighted_quantiles(source, groups, measure.quantiles)
+        statement = _weighted_quantiles(source, groups, measure.quantiles, weight)
+        weight = _WEIGHT.copy()
     else:
         statement = source.select(*groups, *_aggregates(measure, query))
     if query.extrapolate:
-        statement = statement.select(exp.Max(this=WEIGHT.copy()))
+        statement = statement.select(exp.Max(this=weight))
     statement = statement.group_by(*group_by_ordinals(len(groups)))
     rows = spans.rows(_bounded(statement, query), columns)
     reserve(len(rows) * _POINT_BYTES)
@@ -337,12 +340,17 @@ def _bounded(statement: exp.Select, query: SeriesQuery) -> exp.Select:
 
 
 def _weighted_quantiles(
-    source: exp.Select, groups: list[exp.Expr], quantiles: Iterable[float]
+    source: exp.Select,
+    groups: list[exp.Expr],
+    quantiles: Iterable[float],
+    weight: exp.Expr,
 ) -> exp.Select:
     """Return the SQL equivalent of `nearest_rank`, without its GROUP BY."""
     names = [f"group{number}" for number in range(len(groups))]
-    rows = source.select(*map(exp.alias_, groups, names), _VALUE, WEIGHT)
-    window = f"sum({WEIGHT.name}) OVER (PARTITION BY {', '.join(names)}"
+    rows = source.select(
+        *map(exp.alias_, groups, names), _VALUE, exp.alias_(weight, _WEIGHT.name)
+    )
+    window = f"sum({_WEIGHT.name}) OVER (PARTITION BY {', '.join(names)}"
     ranked = select(
         "*", f"{window} ORDER BY value) AS reached", f"{window}) AS total"
     ).from_(rows.subquery("weighted"))
@@ -356,7 +364,7 @@ def _weighted_quantiles(
 
 def _aggregates(measure: MetricsFunction, query: SeriesQuery) -> list[exp.Expr]:
     if query.extrapolate and measure.function in ("sum_over_time", "avg_over_time"):
-        total = exp.Sum(this=_VALUE * WEIGHT)
+        total = exp.Sum(this=_VALUE * span_weight(query))
         is_sum = measure.function == "sum_over_time"
         return [total if is_sum else total / span_count(query)]
     if measure.function == "quantile_over_time":

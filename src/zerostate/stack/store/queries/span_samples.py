@@ -23,6 +23,7 @@ from zerostate.stack.store.capabilities.window_sample import (
 )
 from zerostate.stack.store.context.urgent_reads import URGENT_TIMEOUT_S, is_urgent
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
+from zerostate.stack.store.model.sampling_weight import THRESHOLD_PATTERN
 from zerostate.stack.store.queries.backend import (
     BackendSnapshot,
     TooManySpansError,
@@ -172,7 +173,7 @@ def convert(
     readers: Readers,
     origins: tuple[Array, list[Origin]],
 ) -> Converted:
-    """Convert the ids, times, kinds, statuses and links in a table of `SPANS`.
+    """Convert the ids, times, kinds, statuses, tracestates and links in a table of `SPANS`.
 
     Args:
         table: At least one span.
@@ -192,6 +193,7 @@ def convert(
         rows["time_s"] = table["duration_ns"].to_numpy() / NS_PER_S
         rows["failed"] = table["status"].to_numpy() == StatusCode.ERROR
         rows["weight"], rows["origin"] = weights, origins[0]
+        rows["has_threshold"] = _have_thresholds(table["trace_state"])
         rows["due_in_s"], rows["retry_in_s"] = _schedules(table, facts)
         rows["partition"], rows["message_id"] = _message_ids(len(table), facts)
         rows["shape"], distinct = distinct_facts(table, facts, readers)
@@ -203,6 +205,16 @@ def convert(
         ids = (each.to_pylist() for each in links.flatten().flatten()[:2])
         linked = keys_of(list(zip(*ids, strict=True)))
         return Converted(rows, shapes, origins[1], np.column_stack([owners, linked]))
+
+
+def _have_thresholds(states: pa.ChunkedArray) -> Array | bool:
+    if states.null_count == len(states):
+        return False
+    encoded = (
+        states.cast(pa.string()).fill_null("").combine_chunks().dictionary_encode()
+    )
+    distinct = pc.match_substring_regex(encoded.dictionary, THRESHOLD_PATTERN)
+    return np.asarray(distinct.take(encoded.indices))
 
 
 def _schedules(table: pa.Table, facts: Mapping[str, pa.ChunkedArray]) -> Array:

@@ -291,6 +291,7 @@ def _intrinsic(intrinsic: Intrinsic) -> exp.Expr:
         Intrinsic.STATUS: _clamp_enum(column("status"), codes),
         Intrinsic.STATUS_MESSAGE: _or_empty(column("status_message")),
         Intrinsic.TRACE_ID: _hex(column("trace_id")),
+        Intrinsic.TRACE_STATE: _or_empty(column("trace_state")),
         Intrinsic.WEIGHT: exp.condition(DUCKDB_WEIGHT, dialect="duckdb"),
     }[intrinsic]
 

@@ -68,13 +68,14 @@ export const INTRINSICS = [
   ["trace:id", ""],
   ["span:id", ""],
   ["span:parentID", ""],
+  ["span:traceState", "W3C tracestate, with the sampling threshold"],
   ["span:weight", "number of spans that a sampled span represents"],
   ["nestedSetParent", "negative for root spans"],
 ];
 
 /** String fields, whose values are quoted even if they look like another type. */
 const STRING_FIELD =
-  /^(resource\.service\.name|(\w+:)?(name|version|statusMessage|root\w+)|work:kind|\w+:outcome|\w+:(id|\w+ID))$/;
+  /^(resource\.service\.name|(\w+:)?(name|version|statusMessage|traceState|root\w+)|work:kind|\w+:outcome|\w+:(id|\w+ID))$/;
 
 /** @param {string} text */
 export const isDuration = (text) => DURATION.test(text);
