@@ -17,6 +17,10 @@ def java(trace_id, ratio):
 
 
 def dotnet(trace_id, ratio):
+    return trace_id // 2**64 % 2**63 < ratio * 2**63
+
+
+def dotnet_1_15_0(trace_id, ratio):
     return abs(int.from_bytes(trace_id.to_bytes(16)[:8], signed=True)) < ratio * 2**63
 
 
@@ -25,4 +29,41 @@ def javascript(trace_id, ratio):
     return a ^ b ^ c ^ d < ratio * 0xFFFFFFFF
 
 
-SAMPLERS = python, go, java, dotnet, javascript
+def erlang(trace_id, ratio):
+    return trace_id % 2**63 < ratio * 2**63
+
+
+def php(trace_id, ratio):
+    return trace_id % 2**56 >= (1 - ratio) * 2**56
+
+
+def php_2024(trace_id, ratio):
+    return trace_id % 2**60 < ratio * 2**60
+
+
+def cpp(trace_id, ratio):
+    return trace_id // 2**64 <= ratio * 2**64
+
+
+def cpp_1_22(trace_id, ratio):
+    return int.from_bytes(trace_id.to_bytes(16)[:8], "little") <= ratio * 2**64
+
+
+def envoy(trace_id, ratio, denominator=100):
+    number = int.from_bytes(trace_id.to_bytes(16)[:8], "little")
+    return number % denominator < round(ratio * denominator)
+
+
+def envoy_per_ten_thousand(trace_id, ratio):
+    return envoy(trace_id, ratio, 10_000)
+
+
+def envoy_per_million(trace_id, ratio):
+    return envoy(trace_id, ratio, 1_000_000)
+
+
+SAMPLERS = (
+    *(python, go, java, dotnet, dotnet_1_15_0, javascript, erlang, php, php_2024),
+    *(cpp, cpp_1_22, envoy, envoy_per_ten_thousand, envoy_per_million),
+)
+"""Ruby and Swift decide like Python, and Rust like Go."""

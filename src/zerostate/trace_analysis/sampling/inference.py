@@ -163,8 +163,8 @@ def _verified(rate: Rate, traces: Array) -> Rate | None:
     halves = traces["high"], traces["low"]
     own = np.sort(positions(rate.sampler, *halves)) / rate.ratio
     own = own[own < 1]
-    bit_share = float(free_bits(rate.sampler, *halves).mean())
-    if len(own) < MIN_TRACES or min(bit_share, 1 - bit_share) < _MIN_BIT_SHARE:
+    shares = np.mean(free_bits(rate.sampler, *halves), axis=1)
+    if len(own) < MIN_TRACES or np.minimum(shares, 1 - shares).min() < _MIN_BIT_SHARE:
         return None
     distance = np.abs(own - (np.arange(len(own)) + 0.5) / len(own)).max()
     limit = _ROUNDING_DISTANCE + _CHANCE_DISTANCE / math.sqrt(len(own))

@@ -74,7 +74,16 @@ _GENERATORS = {
     "random and counter": lambda rng, n: rng.getrandbits(64) << 64 | n,
     "counter and random": lambda rng, n: n << 64 | rng.getrandbits(64),
     "repeated half": lambda rng, _: rng.getrandbits(64) * (2**64 + 1),
-    "threshold": lambda rng, _: rng.getrandbits(128) | 0xFF << 48,
+    "prefix of a process": lambda rng, n: (
+        random.Random(n % 3).getrandbits(64) << 64 | rng.getrandbits(64)
+    ),
+    "UUID version 7": lambda rng, n: (
+        (1_800_000_000 + n) * 1000 << 80
+        | 7 << 76
+        | rng.getrandbits(12) << 64
+        | 2 << 62
+        | rng.getrandbits(62)
+    ),
 }
 
 
