@@ -9,6 +9,7 @@ from starlette.applications import Starlette
 from kit.stack.recording import MYSQL, Recording
 from kit.stack.spans import T0_NS
 from zerostate.stack.api.native.gaps import gaps_route
+from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.gaps import search
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store.model.records import SpanPage
@@ -27,7 +28,9 @@ def ask(with_store):
             if prepare:
                 prepare(store)
             clock = SimpleNamespace(wall_ns=lambda: T0_NS + now_s * 10**9)
-            app = Starlette(routes=[gaps_route(store.reader, None, clock)])
+            app = Starlette(
+                routes=[gaps_route(store.reader, None, clock, InferredRates(), None)]
+            )
             query = {"start": T0_NS + first_s * 10**9, **params}
             async with httpx.AsyncClient(transport=httpx.ASGITransport(app)) as http:
                 return (await http.get("http://stack/api/zs/gaps", params=query)).json()

@@ -95,7 +95,7 @@ def query_routes(
         *ErrorGroupsApi(reader, errors, clock).routes(),
         evaluation_route(analyses.evaluator, errors.history),
         *FindingsApi(weighted, live, clock, jobs, analyses).routes(),
-        gaps_route(reader, logs, clock, rates),
+        gaps_route(reader, logs, clock, rates, analyses.data.sources.metrics),
         queries_route(analyses.statements),
         *QueuesApi(analyses.queues).routes(),
         *incidents.routes(),

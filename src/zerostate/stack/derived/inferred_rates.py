@@ -2,7 +2,7 @@
 
 import hashlib
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, final
 
 import numpy as np
@@ -50,13 +50,18 @@ class InferredRates:
         return bool(self._sampled)
 
     def publish(self, histories: Mapping[str, RateHistory]) -> None:
-        self._sampled = {key: e for key, e in histories.items() if any(e.rates)}
+        self._sampled = {key: e for key, e in histories.items() if any(e.valid_rates)}
 
     def of(self, service: Service) -> RateHistory:
         return self._sampled.get(key_of(service), _UNSAMPLED) if self else _UNSAMPLED
 
     def weight(self, service: Service, minute: int) -> float:
         return weight_of(self.of(service).rate_at(minute))
+
+    def failure_weight(self, service: Service, minute: int) -> float:
+        """Return the weight of failed requests, for callers that cannot see their thresholds."""
+        is_kept = self.of(service).keeps_failures(np.asarray(minute))
+        return 1 if is_kept else self.weight(service, minute)
 
     def weight_changes(self, minutes: range) -> list[int]:
         """Return the minutes of a range, after its first, at which any service's weight changes."""
@@ -75,18 +80,23 @@ class InferredRates:
     def weights(
         self, services: Iterable[Service], codes: Array, traces: Array
     ) -> Array:
-        """Return the weight of each `TRACE` row, given the index of its service."""
+        """Return the weight of each `TRACE` row of a failure, given the index of its service."""
         weights = np.ones(len(codes))
-        for code, history in enumerate(map(self.of, services)):
-            if history is not _UNSAMPLED:
-                is_own = codes == code
-                weights[is_own] = history.trace_weights(traces[is_own])
+        for history, is_own in self._histories(services, codes):
+            is_scaled = is_own & ~history.keeps_failures(traces["at_s"] // 60)
+            weights[is_scaled] = history.trace_weights(traces[is_scaled])
         return weights
 
     def span_weights(self, spans: Spans) -> Array:
+        """Return the inferred weight of each span, which is 1 if it records a threshold."""
+        weights = np.ones(len(spans.rows))
         if not self:
-            return np.ones(len(spans.rows))
-        return self.weights(*services_of(spans), traces_of(spans.rows))
+            return weights
+        traces = traces_of(spans.rows)
+        for history, is_own in self._histories(*services_of(spans)):
+            is_scaled = is_own & ~spans.rows["has_threshold"]
+            weights[is_scaled] = history.trace_weights(traces[is_scaled])
+        return weights
 
     def weighted(self, spans: Spans) -> Spans:
         """Multiply the recorded weights of spans by the inferred ones."""
@@ -95,3 +105,11 @@ class InferredRates:
         rows = spans.rows.copy()
         rows["weight"] *= self.span_weights(spans)
         return spans._replace(rows=rows)
+
+    def _histories(
+        self, services: Iterable[Service], codes: Array
+    ) -> Iterator[tuple[RateHistory, Array]]:
+        """Yield the history of each service that samples, and a mask of its `codes`."""
+        for code, history in enumerate(map(self.of, services)):
+            if history is not _UNSAMPLED:
+                yield history, codes == code

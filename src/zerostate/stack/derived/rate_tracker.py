@@ -12,8 +12,10 @@ from zerostate.stack.derived.inferred_rates import (
     services_of,
     traces_of,
 )
+from zerostate.stack.derived.rate_checks import RateChecks
 from zerostate.stack.store.capabilities.window_sample import STEP_S
-from zerostate.trace_analysis.reading.columns.arrays import combine
+from zerostate.stack.store.metrics.store import MetricStore
+from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.reading.columns.spans import Array, Spans
 from zerostate.trace_analysis.sampling.history import RateHistory
 
@@ -32,7 +34,7 @@ _MAX_CONTEXTS: Final = 1_000
 
 @final
 class RateTracker:
-    """The stored rates of all services. Its methods block, and raise like `Database`."""
+    """The stored rates of all services. Its other methods than `publish` block, and raise like `Database`."""
 
     def __init__(self, database: Database, published: InferredRates) -> None:
         self._database = database
@@ -40,19 +42,48 @@ class RateTracker:
         self._saved = database.records(_RECORDS, RateHistory)
         self._histories = dict(self._saved)
         self._contexts: dict[str, Array] = {}
+        self._checks = RateChecks()
         published.publish(self._histories)
 
     def observe(self, spans: Spans, times_s: range) -> None:
-        """Revise and publish the rates, given all spans of some entire steps."""
-        for key, new in _traces_by_service(spans, times_s):
-            history = self._histories.get(key, RateHistory())
-            context = _adjacent(self._contexts.pop(key, new[:0]), history, times_s)
-            traces = _distinct(np.concatenate([context, new]))
-            self._histories[key] = history.with_traces(traces)
-            self._contexts[key] = _nearest(traces, times_s)
-            if len(self._contexts) > _MAX_CONTEXTS:
-                del self._contexts[next(iter(self._contexts))]
+        """Revise the rates, given all spans of some entire steps."""
+        sampled = set()
+        for service, entries in _entries_by_service(spans, times_s):
+            key = key_of(service)
+            history = self._histories.get(key, RateHistory()).with_entries(entries)
+            # A span with a threshold has passed another sampler, whatever its id.
+            if len(unrecorded := entries[~entries["has_threshold"]]):
+                history = self._revised(key, history, _examined(unrecorded), times_s)
+            self._histories[key] = history
+            if history.inferred_at(times_s[-1] // 60):
+                sampled.add(service)
+        self._checks.count(spans, times_s, sampled)
+
+    async def publish(self, metrics: MetricStore | None) -> None:
+        """Publish the rates that the request metrics of their services do not contradict."""
+        if metrics is not None:
+            histories = {
+                service: self._histories[key]
+                for service in self._checks.services
+                if (key := key_of(service)) in self._histories
+            }
+            verdicts = await self._checks.verdicts(metrics, histories)
+            for service, (rate, is_confirmed) in verdicts.items():
+                checked = histories[service].with_verdict(
+                    rate, is_confirmed=is_confirmed
+                )
+                self._histories[key_of(service)] = checked
         self._published.publish(self._histories)
+
+    def _revised(
+        self, key: str, history: RateHistory, new: Array, times_s: range
+    ) -> RateHistory:
+        context = _adjacent(self._contexts.pop(key, new[:0]), history, times_s)
+        traces = _distinct(np.concatenate([context, new]))
+        self._contexts[key] = _nearest(traces, times_s)
+        if len(self._contexts) > _MAX_CONTEXTS:
+            del self._contexts[next(iter(self._contexts))]
+        return history.with_traces(traces)
 
     def save(self, minutes: Collection[int]) -> set[int]:
         """Store the rates, and return those of some minutes whose weights have changed."""
@@ -77,7 +108,7 @@ class RateTracker:
 
 
 def _differ_in_weights(old: RateHistory, new: RateHistory) -> bool:
-    return (old.starts[1:], old.rates) != (new.starts[1:], new.rates)
+    return (old.starts[1:], old.valid_rates) != (new.starts[1:], new.valid_rates)
 
 
 def _reweighted(
@@ -88,8 +119,10 @@ def _reweighted(
     return set(own[old.weights_at(own) != new.weights_at(own)].tolist())
 
 
-def _traces_by_service(spans: Spans, times_s: range) -> Iterator[tuple[str, Array]]:
-    """Yield the key of each service, and the `TRACE` rows of some traces that entered it."""
+def _entries_by_service(
+    spans: Spans, times_s: range
+) -> Iterator[tuple[Service, Array]]:
+    """Yield each service, and the rows of the spans by which traces entered it."""
     services, codes = services_of(spans)
     starts_s = spans.rows["start_s"]
     is_top = spans.parents == np.arange(len(codes))
@@ -99,17 +132,20 @@ def _traces_by_service(spans: Spans, times_s: range) -> Iterator[tuple[str, Arra
     )
     if not len(at):
         return
-    traces = traces_of(spans.rows.take(at))
-    steps = (traces["at_s"] - times_s.start) // STEP_S
-    _, groups = combine(codes[at], steps)
+    at = at[np.argsort(codes[at], kind="stable")]
+    used, starts = np.unique(codes[at], return_index=True)
+    for code, own in zip(used, np.split(at, starts[1:]), strict=True):
+        yield services[code], spans.rows.take(own)
+
+
+def _examined(entries: Array) -> Array:
+    """Return the `TRACE` rows of up to `_STEP_TRACES` entries of each step."""
+    traces = traces_of(entries)
+    steps = traces["at_s"] // STEP_S
     # No sampler decides by the last bits of an id, so choosing by them skews nothing.
-    order = np.lexsort((traces["low"].astype(np.uint16), groups, codes[at]))
-    index = np.arange(len(order))
-    firsts = np.maximum.accumulate(index * (np.diff(groups[order], prepend=-1) != 0))
-    order = order[index - firsts < _STEP_TRACES]
-    used, starts = np.unique(codes[at][order], return_index=True)
-    for code, own in zip(used, np.split(traces[order], starts[1:]), strict=True):
-        yield key_of(services[code]), own
+    order = np.lexsort((traces["low"].astype(np.uint16), steps))
+    ranks = np.arange(len(order)) - np.searchsorted(steps[order], steps[order])
+    return np.asarray(traces[order[ranks < _STEP_TRACES]])
 
 
 def _distances_s(traces: Array, times_s: range) -> Array:

@@ -343,6 +343,9 @@ class _RateHistory(_Map):
     starts: tuple[int, ...]
     rates: tuple[_Rate | None, ...]
     last_minute: int
+    refuted: tuple[_Rate, ...] = ()
+    has_thresholds: bool = False
+    keeps_failures_from: int | None = None
 
 
 RECORDS: Final[dict[str, type]] = {

@@ -4,6 +4,7 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import (
+    Awaitable,
     Callable,
     Collection,
     Hashable,
@@ -59,7 +60,7 @@ MEASUREMENT: Final = "the measurement of some traces"
 _MAX_ATTEMPTS: Final = 200
 """The parts of a batch that are tried in the search for the traces that cannot be measured."""
 
-Observer: TypeAlias = Callable[[Spans, range], None]
+Observer: TypeAlias = Callable[[Spans, range], Awaitable[None]]
 """Receives the spans of a window before their inferred weights are looked up. Blocks."""
 
 
@@ -221,7 +222,7 @@ class SpanReader:
             self._cache.discard(minute)
         window_s = range(first_s, end_s)
         if observe:
-            await asyncio.to_thread(observe, spans, window_s)
+            await observe(spans, window_s)
         counted = Counts.missing(window_s)
         with self._problems.isolate(MEASUREMENT):
             counted = await count_window(self._samples, self._rates, spans, window_s)

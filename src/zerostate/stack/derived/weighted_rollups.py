@@ -1,21 +1,32 @@
-"""Span metrics and call metrics with the inferred sampling weights."""
+"""Span metrics, call metrics and TraceQL metrics with the inferred sampling weights."""
 
 from collections import defaultdict
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
-from typing import cast, final
+from typing import Final, TypeAlias, cast, final
 
 from zerostate.stack.derived.inferred_rates import InferredRates
-from zerostate.stack.store import Reader
+from zerostate.stack.derived.unrecorded_spans import inferred_weights, recorded_weights
+from zerostate.stack.otlp import StatusCode
+from zerostate.stack.store import Reader, SeriesPage, SeriesQuery
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics, Connection
 from zerostate.stack.store.aggregates.partial_minutes import cut_query, in_steps_of
 from zerostate.stack.store.aggregates.span_metrics import (
+    RANK_TOLERANCE,
     Durations,
     MetricsQuery,
     OperationMetrics,
+    minutes_of,
 )
 from zerostate.stack.store.forwarding import ForwardingReader
 from zerostate.stack.store.model.service_identity import Service
+
+_LEAD_MINUTES: Final = 60
+"""How long before a range the spans that end in it may have started, to get their weight."""
+
+
+_Spans: TypeAlias = tuple[Service, bool]
+"""The spans of a service with, or without, an error status."""
 
 
 def with_inferred_weights(reader: Reader, rates: InferredRates) -> Reader:
@@ -34,12 +45,30 @@ class _WeightedReader(ForwardingReader):
     ) -> tuple[OperationMetrics, ...]:
         if not self._rates:
             return await self._reader.operation_metrics(query)
-        rows = []
-        for part in self._parts(query):
-            for row in await self._reader.operation_metrics(part):
-                weight = self._rates.weight(row.identity, part.first_minute)
-                rows.append(replace(row, durations=_weighted(row.durations, weight)))
+        rows = [
+            replace(row, durations=_weighted(row.durations, weight))
+            for part in self._parts(query)
+            for row, weight in await self._rows_with_weights(part)
+        ]
         return in_steps_of(query, rows)
+
+    async def series(self, query: SeriesQuery) -> SeriesPage:
+        minutes = minutes_of(query.start_ns, query.end_ns)
+        if query.by_end:
+            minutes = range(max(minutes.start - _LEAD_MINUTES, 0), minutes.stop)
+        if query.extrapolate and self._rates.has_sampling(minutes):
+            # The rates are stored without the names of their services.
+            totals = MetricsQuery(
+                first_minute=minutes.start,
+                last_minute=minutes[-1],
+                merges_operations=True,
+            )
+            services = {
+                e.identity for e in await self._reader.operation_metrics(totals)
+            }
+            weights = inferred_weights(self._rates, services, minutes)
+            query = replace(query, inferred_weights=weights)
+        return await self._reader.series(query)
 
     async def call_metrics(self, query: MetricsQuery) -> tuple[CallMetrics, ...]:
         if not self._rates:
@@ -48,21 +77,39 @@ class _WeightedReader(ForwardingReader):
         for part in self._parts(query):
             weights = await self._mean_weights(part)
             for edge in await self._reader.call_metrics(part):
-                weight = weights.get(_measuring_service(edge), 1)
-                own = _weighted_edge(edge, weight, query.step_of(edge.minute))
+                own = _weighted_edge(edge, weights, query.step_of(edge.minute))
                 groups[own.key, own.client_namespace, own.server_namespace].append(own)
         return tuple(sorted(map(_merged_edge, groups.values()), key=lambda e: e.key))
 
-    async def _mean_weights(self, part: MetricsQuery) -> dict[Service, float]:
-        """Average the weight of each service over its environments, which an edge does not name."""
+    async def _rows_with_weights(
+        self, part: MetricsQuery
+    ) -> list[tuple[OperationMetrics, float]]:
+        """Return the rows of one of the `_parts`, each with the mean inferred weight of its spans."""
+        rows = await self._reader.operation_metrics(part)
+        weights = {
+            service: self._rates.weight(service, part.first_minute)
+            for service in {row.identity for row in rows}
+        }
+        mixed = [
+            service
+            for service, weight in weights.items()
+            if weight != 1 and self._rates.of(service).has_thresholds
+        ]
+        recorded = await recorded_weights(self._reader, part, rows, mixed)
+        return [
+            (row, _mean_weight(row.durations.weight, own, 1, weights[row.identity]))
+            for row, own in zip(rows, recorded, strict=True)
+        ]
+
+    async def _mean_weights(self, part: MetricsQuery) -> dict[_Spans, float]:
+        """Average the weights of each service over its environments, which an edge does not name."""
         totals = replace(part, service=None, step_minutes=None, merges_operations=True)
-        stored = defaultdict[Service, float](float)
-        estimated = defaultdict[Service, float](float)
-        for row in await self._reader.operation_metrics(totals):
-            service = Service(row.service, row.namespace)
-            weight = self._rates.weight(row.identity, part.first_minute)
-            stored[service] += row.durations.weight
-            estimated[service] += row.durations.weight * weight
+        stored = defaultdict[_Spans, float](float)
+        estimated = defaultdict[_Spans, float](float)
+        for row, weight in await self._rows_with_weights(totals):
+            own = Service(row.service, row.namespace), row.status == StatusCode.ERROR
+            stored[own] += row.durations.weight
+            estimated[own] += row.durations.weight * weight
         return {each: estimated[each] / stored[each] for each in stored}
 
     def _parts(self, query: MetricsQuery) -> list[MetricsQuery]:
@@ -71,6 +118,13 @@ class _WeightedReader(ForwardingReader):
         starts = [minutes.start, *self._rates.weight_changes(minutes)]
         runs = map(range, starts, [*starts[1:], minutes.stop])
         return [part for run in runs for part in cut_query(query, run)]
+
+
+def _mean_weight(total: float, part: float, of_part: float, of_rest: float) -> float:
+    # Both counts are sums of rounded numbers, and may come from different snapshots.
+    if part >= total - RANK_TOLERANCE:
+        return of_part
+    return of_rest + (of_part - of_rest) * part / total
 
 
 def _weighted(durations: Durations, weight: float) -> Durations:
@@ -83,11 +137,18 @@ def _measuring_service(edge: CallMetrics) -> Service:
     return Service(edge.client, edge.client_namespace)
 
 
-def _weighted_edge(edge: CallMetrics, weight: float, minute: int) -> CallMetrics:
+def _weighted_edge(
+    edge: CallMetrics, weights: Mapping[_Spans, float], minute: int
+) -> CallMetrics:
+    service = _measuring_service(edge)
+    of_others = weights.get((service, False), weights.get((service, True), 1))
+    of_failed = weights.get((service, True), of_others)
+    calls = max(edge.client_durations.weight, edge.server_durations.weight)
+    weight = _mean_weight(calls, edge.failed, of_failed, of_others)
     return replace(
         edge,
         minute=minute,
-        failed=edge.failed * weight,
+        failed=edge.failed * of_failed,
         client_durations=_weighted(edge.client_durations, weight),
         server_durations=_weighted(edge.server_durations, weight),
     )

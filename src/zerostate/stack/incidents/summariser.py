@@ -225,9 +225,14 @@ class Summariser:
         await asyncio.to_thread(self._offer, batch, reading, self._feed)
         await asyncio.to_thread(self._store, batch, reading.charges, now_s)
 
-    def _observe(self, spans: Spans, times_s: range) -> None:
-        with CPU_LIMITER, self._problems.isolate("the inference of sampling rates"):
-            self._rates.observe(spans, times_s)
+    async def _observe(self, spans: Spans, times_s: range) -> None:
+        def infer() -> None:
+            with CPU_LIMITER:
+                self._rates.observe(spans, times_s)
+
+        with self._problems.isolate("the inference of sampling rates"):
+            await asyncio.to_thread(infer)
+            await self._rates.publish(self._sources.metrics)
 
     def _due(self, now_s: float) -> list[int]:
         """Return the minutes that await summarising, except future ones, and update the backlog."""

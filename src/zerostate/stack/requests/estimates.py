@@ -69,7 +69,7 @@ def estimate(
             at_s, _literal_key(own), durations, max(row.slowest for row in rows)
         )
         if not sample:
-            weight = rates.weight(own.service, at_s // 60) if rates else 1
+            weight = _inferred_weight(rates, own, at_s // 60) if rates else 1
             histograms.append(
                 total._replace(key=total.key._replace(inferred_weight=weight))
             )
@@ -83,6 +83,11 @@ def estimate(
     empty = {at_s // 60 for at_s in set(calls.cells["at_s"].tolist()) - steps_s}
     parts = RequestCounts.of_histograms(histograms), calls.without_minutes(empty)
     return replace(RequestCounts.join(parts), missing_s=known.missing_s)
+
+
+def _inferred_weight(rates: InferredRates, spans: _SpanClass, minute: int) -> float:
+    weight = rates.failure_weight if spans.has_error_status else rates.weight
+    return weight(spans.service, minute)
 
 
 def _unless_call(key: Key) -> Key | None:

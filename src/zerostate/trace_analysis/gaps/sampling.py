@@ -10,9 +10,10 @@ _MIN_REQUESTS_PER_MINUTE: Final = 60
 _MIN_RAISE_RATIO: Final = 1.5
 """A smaller increase is not worth a restart."""
 
-_RECORD_THE_RATE: Final = (
-    "To record the rate, sample with ZeroState's library, or with the probabilistic_sampler"
-    " of the stack or a Collector."
+SAMPLE_LATER: Final = (
+    "To keep every failure and record the rate, set OTEL_TRACES_SAMPLER=parentbased_always_on"
+    " where the traces start, and use the tail_sampling processor of the stack."
+    " In Python, ZeroState's library does both at any sampling rate."
 )
 
 
@@ -25,7 +26,7 @@ def describe_sampling(service: str, rate: Rate, requests_per_minute: float) -> s
         )
     text = (
         f"{service} keeps about {rate.ratio * 100:.3g} % of its traces without recording that"
-        " rate, so its counts are estimates, and alert rules count only the stored spans."
+        " rate, so its counts are estimates."
     )
     if 0 < requests_per_minute < _MIN_REQUESTS_PER_MINUTE:
         text += (
@@ -35,12 +36,21 @@ def describe_sampling(service: str, rate: Rate, requests_per_minute: float) -> s
     return text
 
 
+def describe_missing_spans(service: str, metric: str, ratio: float) -> str:
+    """Describe a service whose spans stand for a `ratio` of the requests that a metric counts."""
+    return (
+        f"{service} has spans for about {ratio * 100:.2g} % of the requests that its metric"
+        f" {metric} counts, so its counts are too low. A sampler or a proxy drops traces"
+        " without recording the rate, or exports are lost."
+    )
+
+
 def sampling_remedy(rate: Rate, affordable_ratio: float) -> str:
     """Suggest a remedy, given the share of all traffic that the stack evaluates in full."""
     if rate.is_partial or affordable_ratio < min(1, _MIN_RAISE_RATIO * rate.ratio):
-        return _RECORD_THE_RATE
+        return SAMPLE_LATER
     ratio = f"{min(affordable_ratio, 1):.1g}"
     return (
         f"At the current traffic, the stack evaluates every span up to a rate of about {ratio}:"
-        f" set OTEL_TRACES_SAMPLER_ARG={ratio}. {_RECORD_THE_RATE}"
+        f" set OTEL_TRACES_SAMPLER_ARG={ratio}. {SAMPLE_LATER}"
     )

@@ -1,7 +1,7 @@
 """The sampling rates of one service over time."""
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import groupby, pairwise
 from operator import itemgetter
 from typing import NamedTuple, Self
@@ -20,18 +20,39 @@ class RateHistory(NamedTuple):
         starts: The first minute of each period, ascending.
         rates: The rate of each period, or None without sampling.
         last_minute: The last minute whose traces were examined.
+        refuted: The rates that the service's metrics contradict, which therefore do not apply.
+        has_thresholds: Whether some of its spans record their probability. No rate applies to those.
+        keeps_failures_from: The minute since which all of its failed requests do so, if any.
     """
 
     starts: tuple[int, ...] = (0,)
     rates: tuple[Rate | None, ...] = (None,)
     last_minute: int = -1
+    refuted: tuple[Rate, ...] = ()
+    has_thresholds: bool = False
+    keeps_failures_from: int | None = None
+
+    @property
+    def valid_rates(self) -> tuple[Rate | None, ...]:
+        """The `rates`, with None for those that are refuted."""
+        return tuple(None if each in self.refuted else each for each in self.rates)
+
+    def inferred_at(self, minute: int) -> Rate | None:
+        """Return the rate that the ids of a minute suggest, even if it is refuted."""
+        return self.rates[max(bisect_right(self.starts, minute) - 1, 0)]
 
     def rate_at(self, minute: int) -> Rate | None:
-        return self.rates[max(bisect_right(self.starts, minute) - 1, 0)]
+        rate = self.inferred_at(minute)
+        return None if rate in self.refuted else rate
+
+    def keeps_failures(self, minutes: Array) -> Array:
+        """Return a mask of the minutes whose failed requests record their own probability."""
+        first = self.keeps_failures_from
+        return np.asarray(minutes >= (np.inf if first is None else first))
 
     def weights_at(self, minutes: Array) -> Array:
         return np.asarray(
-            np.array(list(map(weight_of, self.rates)))[self._periods(minutes)]
+            np.array(list(map(weight_of, self.valid_rates)))[self._periods(minutes)]
         )
 
     def trace_weights(self, traces: Array) -> Array:
@@ -39,7 +60,7 @@ class RateHistory(NamedTuple):
         periods = self._periods(traces["at_s"] // 60)
         weights = np.ones(len(traces))
         for period in np.unique(periods).tolist():
-            if rate := self.rates[period]:
+            if rate := self.valid_rates[period]:
                 is_kept = (
                     positions(rate.sampler, traces["high"], traces["low"]) < rate.ratio
                 )
@@ -48,7 +69,7 @@ class RateHistory(NamedTuple):
 
     def weight_changes(self) -> Iterator[int]:
         """Yield the minutes whose weight differs from that of the minute before."""
-        pairs = zip(self.starts[1:], pairwise(self.rates), strict=True)
+        pairs = zip(self.starts[1:], pairwise(self.valid_rates), strict=True)
         return (n for n, (old, new) in pairs if weight_of(old) != weight_of(new))
 
     def with_traces(self, traces: Array) -> Self:
@@ -59,11 +80,32 @@ class RateHistory(NamedTuple):
         earlier = [each for each in old if each[0] < first]
         later = []
         if last < self.last_minute:
-            later = [(last + 1, self.rate_at(last + 1))]
+            later = [(last + 1, self.inferred_at(last + 1))]
             later += (each for each in old if each[0] > last + 1)
         before = earlier[-1][1] if earlier else None
         own = infer_rates(traces, before, tuple(rate for _, rate in later[:1]))
-        return self._of_periods([*earlier, *own, *later], max(last, self.last_minute))
+        merged = groupby([*earlier, *own, *later], itemgetter(1))
+        starts, rates = zip(*(next(run) for _, run in merged), strict=True)
+        return self._replace(
+            starts=starts, rates=rates, last_minute=max(last, self.last_minute)
+        )
+
+    def with_entries(self, rows: Array) -> Self:
+        """Note which of the `SPAN` rows that entered the service record a threshold."""
+        failed = rows[rows["failed"]]
+        minutes = (failed["start_s"] // 60).astype(int)
+        first = self.keeps_failures_from
+        if len(kept := minutes[failed["has_threshold"]]):
+            first = int(kept.min() if first is None else kept.min(initial=first))
+        elif self.keeps_failures(minutes).any():
+            first = None
+        has_thresholds = self.has_thresholds or bool(rows["has_threshold"].any())
+        return self._replace(has_thresholds=has_thresholds, keeps_failures_from=first)
+
+    def with_verdict(self, rate: Rate, *, is_confirmed: bool) -> Self:
+        """Record whether the service's metrics confirm or refute a rate."""
+        others = tuple(e for e in self.refuted if e != rate and e in self.rates)
+        return self._replace(refuted=others if is_confirmed else (*others, rate))
 
     def since(self, minute: int) -> Self:
         """Drop the periods that ended before a minute."""
@@ -72,11 +114,3 @@ class RateHistory(NamedTuple):
 
     def _periods(self, minutes: Array) -> Array:
         return np.asarray(np.searchsorted(self.starts[1:], minutes, side="right"))
-
-    @classmethod
-    def _of_periods(
-        cls, periods: Iterable[tuple[int, Rate | None]], last_minute: int
-    ) -> Self:
-        merged = (next(run) for _, run in groupby(periods, itemgetter(1)))
-        starts, rates = zip(*merged, strict=True)
-        return cls(starts, rates, last_minute)
