@@ -3,6 +3,7 @@
 import http.server
 import json
 import queue
+import random
 import threading
 import time
 from contextlib import contextmanager
@@ -154,6 +155,46 @@ def _wait_until(stack, predicate) -> None:
     while not predicate(stack.get("/api/zs/alerts")):
         assert time.monotonic() < deadline_s
         time.sleep(0.05)
+
+
+_MANY_FAILURES = """
+groups:
+  - name: tests
+    interval: 1s
+    query_offset: 0s
+    rules:
+      - {alert: Many, expr: "{ status = error } | count_over_time() > 1000"}
+"""
+
+
+def test_rules_and_queries_count_with_inferred_weights(tmp_path):
+    rules = tmp_path / "alerts.yaml"
+    rules.write_text(_MANY_FAILURES)
+    rng, first_ns = random.Random(0), time.time_ns() - 205 * 10**9
+    spans = [
+        {
+            "traceId": f"{rng.getrandbits(64):016x}{rng.getrandbits(64) // 10:016x}",
+            "spanId": f"{1:016x}",
+            "name": "order",
+            "startTimeUnixNano": str(first_ns + number * 10**9),
+            "endTimeUnixNano": str(first_ns + number * 10**9 + 1),
+            "status": {"code": 2},
+        }
+        for number in range(200)
+    ]
+
+    with StackProcess(tmp_path / "data", "--alerts", str(rules)) as stack:
+        body = {"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}
+        httpx.post(
+            stack.ready["otlp_http"] + "/v1/traces", json=body
+        ).raise_for_status()
+        _wait_until(stack, lambda status: status["rules"][0]["state"] == "firing")
+        [alert] = stack.get("/api/zs/alerts")["rules"][0]["alerts"]
+        params = {"q": "{ } | count_over_time()", "since": "1h", "estimate": "true"}
+        [series] = stack.get("/tempo/api/metrics/query", **params)["series"]
+
+    assert (alert["value"], alert["annotations"]["estimated"]) == (2_000, "true")
+    assert (series["value"], series["estimated"]) == (2_000, True)
 
 
 def test_invalid_rules_file_fails_startup(tmp_path):

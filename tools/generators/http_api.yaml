@@ -307,6 +307,7 @@ fields:
   TaskSummary.price: null without a signed receipt
   TaskSummary.progress: the current phase, or the one in which the task stopped
   TaskProgress.elapsedNano: time in this phase
+  samplingWeight: the number of tasks that it stands for, if it was sampled
   sharesTrace: "`true` if the trace has other tasks"
   isPhase: "`true` for an execution phase on the executor"
   Stage.executor: set for a remote execution, whose phases follow it
@@ -338,6 +339,7 @@ fields:
   checks: the latest successful health check by each peer
   HealthCheck.clockOffsetNano: the remote clock minus that of the checking peer
   reached: number of peers that received the message
+  GossipMessage.sampling: "`sampled` if it is one of a sample of messages; `partial` if it was kept for a failure, so that successful deliveries are missing"
   afterNano: time since the author signed the message
   GossipArrival.clockErrorNano: null if the clock skew is unknown
   arrivals: in order of arrival
@@ -666,8 +668,8 @@ sections:
     /tempo/api/v2/search/tags: Attribute names by scope.
     /tempo/api/search/tag/{tag}/values: Values of an attribute.
     /tempo/api/v2/search/tag/{tag}/values: Values of an attribute, with their types.
-    /tempo/api/metrics/query_range: TraceQL metrics over time.
-    /tempo/api/metrics/query: TraceQL metrics as one value per series.
+    /tempo/api/metrics/query_range: TraceQL metrics over time. With `estimate=true`, a query without the hint `extrapolate` uses sampling weights, and each series that has any is marked `estimated`.
+    /tempo/api/metrics/query: TraceQL metrics as one value per series. It accepts `estimate` too.
   Monitoring:
     /metrics: {summary: Span metrics and the stack's own metrics for Prometheus., media: text/plain}
     /healthz: Like `/readyz`, and a 200 has the `status` `ok` or `degraded`. The UI port also reports the [evaluation of incidents](../operate/deploy.md#monitor-it).

@@ -31,6 +31,7 @@ from zerostate.cli.stack.metrics import (
     PlottedSeries,
     compute,
     default_step_s,
+    notes_of,
     step_times_ms,
 )
 from zerostate.cli.stack.services import service_calls, service_graph_table
@@ -408,7 +409,7 @@ class TraceTools:
         lines = [f"One value every {step_s} s from {start}; - means no data"]
         lines += [_series_line(series, times_ms) for series in results]
         return join_truncated(
-            [*lines, *([warning] if warning else [])], "choose a longer step"
+            [*lines, *notes_of(results, warning)], "choose a longer step"
         )
 
     async def service_graph(
@@ -466,7 +467,8 @@ class TraceTools:
 
 def _series_line(series: PlottedSeries, times_ms: range) -> str:
     values = (
-        "-" if value is None else number(value) for value in series.values(times_ms)
+        "-" if value is None else series.marker + number(value)
+        for value in series.values(times_ms)
     )
     return f"{one_line(series.name())}: {' '.join(values)}"
 

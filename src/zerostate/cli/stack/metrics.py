@@ -55,6 +55,8 @@ _TICK_COLUMNS: Final = 10
 Values = Sequence[float | None]
 """One value per step, or None for no data."""
 
+_ESTIMATE_NOTE: Final = "~ marks estimates from sampled spans; add with(extrapolate=false) to count stored spans"
+
 _EIGHTHS: Final = " ▁▂▃▄▅▆▇█"
 
 
@@ -63,6 +65,11 @@ class PlottedSeries:
     labels: Mapping[str, str]
     points: Mapping[int, float]
     """Values by Unix time in milliseconds."""
+    is_estimate: bool = False
+
+    @property
+    def marker(self) -> str:
+        return "~" if self.is_estimate else ""
 
     def name(self, shared: Collection[str] = ()) -> str:
         """Return the series' legend, omitting the keys of the `shared` labels."""
@@ -92,6 +99,7 @@ async def show_metrics(
     if as_json:
         series = [
             {"labels": result.labels, "points": list(result.points.items())}
+            | ({"estimated": True} if result.is_estimate else {})
             for result in results
         ]
         print_json({"series": series, "step_s": step_s, "missing": warning})
@@ -101,9 +109,14 @@ async def show_metrics(
         results, step_s=step_s, columns=columns, write=value_formatter(traceql)
     )
     print_text(lines)
-    if warning:
-        print_notes([warning])
+    if notes := notes_of(results, warning):
+        print_notes(notes)
     return EXIT_OK
+
+
+def notes_of(results: Sequence[PlottedSeries], warning: str) -> list[str]:
+    has_estimates = any(each.is_estimate for each in results)
+    return list(filter(None, [warning, _ESTIMATE_NOTE if has_estimates else ""]))
 
 
 def default_step_s(since_s: int) -> int:
@@ -118,7 +131,12 @@ async def compute(
     query: QueryClient, traceql: str, *, since_s: int, step_s: int
 ) -> tuple[list[PlottedSeries], str]:
     """Run a range query up to now; return the series and any partial-result warning."""
-    params = {"q": traceql, "since": f"{since_s}s", "step": f"{step_s}s"}
+    params = {
+        "q": traceql,
+        "since": f"{since_s}s",
+        "step": f"{step_s}s",
+        "estimate": "true",
+    }
     response = await query.request("/tempo/api/metrics/query_range", params)
     match response:
         case {"series": list(series), **rest}:
@@ -150,7 +168,7 @@ def draw(
         width = max(columns - _NUMBER_COLUMNS - 2, _MIN_CHART_COLUMNS)
         values = downsample(results[0].values(times_ms), width)
         yield display_name(results[0].name(("__name__",)), columns)
-        scale = [write(top), *[""] * (_HEIGHT - 2), "0"]
+        scale = [results[0].marker + write(top), *[""] * (_HEIGHT - 2), "0"]
         for mark, row in zip(scale, bars(values, _HEIGHT, top), strict=True):
             yield f"{mark.rjust(_NUMBER_COLUMNS)} ┤{row}".rstrip()
         yield " " * (_NUMBER_COLUMNS + 2) + _axis(times_ms, len(values), width)
@@ -240,7 +258,8 @@ def _highest(series: PlottedSeries) -> float:
 def _numbers(series: PlottedSeries, write: Callable[[float], str]) -> str:
     last = list(series.points.values())[-1:] or [0.0]
     return "  ".join(
-        write(value).rjust(_NUMBER_COLUMNS) for value in (_highest(series), *last)
+        (series.marker + write(value)).rjust(_NUMBER_COLUMNS)
+        for value in (_highest(series), *last)
     )
 
 
@@ -263,11 +282,12 @@ def _axis(times_ms: range, drawn: int, width: int) -> str:
 
 def _series(raw: object) -> PlottedSeries:
     match raw:
-        case {"labels": list(labels), "samples": list(samples)}:
+        case {"labels": list(labels), "samples": list(samples), **rest}:
             return PlottedSeries(
                 dict(_label(item) for item in labels),
                 # NaN and infinity are encoded as JSON strings.
                 dict(_point(item) for item in samples if not _is_text(item)),
+                rest.get("estimated") is True,
             )
     raise QueryError("invalid response from the stack: expected a list of series")
 

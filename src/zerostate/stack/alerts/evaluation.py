@@ -16,7 +16,7 @@ from zerostate.stack.alerts.states import (
     on_condition_false,
     on_condition_true,
 )
-from zerostate.stack.store.model.records import Labels
+from zerostate.stack.store.model.records import Labels, is_in_groups
 
 ESTIMATED_ANNOTATION: Final = "estimated"
 """Set to "true" if the value is extrapolated from sampled spans.
@@ -60,8 +60,7 @@ def update_alerts(
         rule_labels = {
             name: text.render(series_labels, value) for name, text in rule.labels
         }
-        # A series starts with its group's labels; an ungrouped operand has none.
-        is_estimate = any(series[:size] in estimated for size in range(len(series) + 1))
+        is_estimate = is_in_groups(series, estimated)
         marker = {ESTIMATED_ANNOTATION: "true"} if is_estimate else {}
         if service := rule.expression.service:
             marker["service"] = service

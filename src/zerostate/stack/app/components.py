@@ -38,6 +38,7 @@ from zerostate.stack.collector import (
 )
 from zerostate.stack.config.settings import StackConfig, StackUrls
 from zerostate.stack.deletion import Tombstones
+from zerostate.stack.derived.weighted_rollups import with_inferred_weights
 from zerostate.stack.pipelines import (
     Configuration,
     Pipelines,
@@ -243,7 +244,7 @@ class Components:
         incidents, errors = self._analyses.incidents, self._analyses.errors
         return Alerting(
             rules,
-            reader=reader,
+            reader=with_inferred_weights(reader, self._analyses.data.sources.rates),
             directory=self._config.data_dir,
             page_url=page_url,
             running=self.write_path.running,

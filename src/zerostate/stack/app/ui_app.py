@@ -26,6 +26,7 @@ from zerostate.stack.collector import (
     health_route,
     readiness_route,
 )
+from zerostate.stack.derived.weighted_rollups import with_inferred_weights
 from zerostate.stack.running import (
     RunningSpans,
     live_reader,
@@ -52,6 +53,8 @@ def ui_app(
 ) -> ASGIApp:
     running = RunningSpans() if running is None else running
     reader = with_logged_exceptions(store.reader, store.logs)
+    if analyses:
+        reader = with_inferred_weights(reader, analyses.data.sources.rates)
 
     # A stack with a rules file has its alerting from the start.
     with_rules = alerts.alerting if alerts and alerts.watched.path else None
@@ -92,9 +95,7 @@ def ui_app(
                 running=running,
                 analyses=analyses,
             ),
-            *tempo_routes(
-                reader, rates=analyses.data.sources.rates if analyses else None
-            ),
+            *tempo_routes(reader),
             *ui_routes(),
         ],
         exception_handlers={404: _not_found, 405: _not_allowed},

@@ -74,6 +74,7 @@ class TaskSummary(TypedDict):
 
 class ListedTask(TaskSummary):
     sharesTrace: bool
+    samplingWeight: NotRequired[float]
 
 
 class Stage(TypedDict):

@@ -564,6 +564,8 @@ export interface GossipMessage {
   spanId: string;
   /** number of peers that received the message */
   reached: number;
+  /** `sampled` if it is one of a sample of messages; `partial` if it was kept for a failure, so that successful deliveries are missing */
+  sampling?: "sampled" | "partial";
 }
 
 export interface GossipMessages {
@@ -872,6 +874,8 @@ export interface ListedDestination {
 export interface ListedTask extends TaskSummary {
   /** `true` if the trace has other tasks */
   sharesTrace: boolean;
+  /** the number of tasks that it stands for, if it was sampled */
+  samplingWeight?: number;
 }
 
 export interface Log extends Attributed {
@@ -1209,6 +1213,8 @@ export interface PeerConnection {
   closeReason: string | null;
   relay: string | null;
   failedChecks: number;
+  /** `true` if the figures are extrapolated from sampled spans */
+  estimated?: boolean;
   /** the latest successful health check by each peer */
   checks: HealthCheck[];
 }

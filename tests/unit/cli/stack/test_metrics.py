@@ -1,6 +1,7 @@
 """``zerostate metrics``."""
 
 import time
+from dataclasses import replace
 
 import pytest
 
@@ -15,6 +16,7 @@ from zerostate.cli.stack.metrics import (
     compute,
     downsample,
     draw,
+    notes_of,
     value_formatter,
 )
 from zerostate.cli.text import number
@@ -163,6 +165,23 @@ def test_compute_returns_series():
         "resource.service.name=shop": 2,
         "resource.service.name=bank": 1,
     }
+
+
+def test_series_of_sampled_spans_is_an_estimate_and_marked():
+    start_ms = (time.time_ns() - kit.T0_NS) // kit.MS_NS - 90_000
+    sampled = replace(span(1, 1, "sampled", start_ms=start_ms), trace_state="ot=th:c")
+    spans = of_service("shop", sampled, span(2, 1, "whole", start_ms=start_ms))
+    traceql = "{ } | count_over_time() by (name)"
+
+    series, _ = asked(
+        lambda query: compute(query, traceql, since_s=600, step_s=60), batch(spans)
+    )
+
+    _, *rows = _drawn(*series)
+    assert [row.split()[:2] for row in rows] == [["sampled", "~4"], ["whole", "1"]]
+    assert _drawn(series[0])[1].split()[0] == "~4"
+    assert "estimates" in notes_of(series, "")[0]
+    assert notes_of(series[1:], "") == []
 
 
 def test_labels_use_traceql_notation():

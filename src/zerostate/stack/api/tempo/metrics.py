@@ -1,6 +1,6 @@
 """TraceQL metrics endpoints."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 from typing import Final, final
 
@@ -14,14 +14,14 @@ from zerostate.stack.api.params import MAX_TIME_NS, get_param, parse_int
 from zerostate.stack.api.responses import build_in_thread, json_response
 from zerostate.stack.api.tempo.errors import text_errors
 from zerostate.stack.api.tempo.exemplars import exemplars, find_exemplar_traces
-from zerostate.stack.api.tempo.params import parse_metrics, step_ns
+from zerostate.stack.api.tempo.params import parse_metrics, step_ns, wants_estimates
 from zerostate.stack.api.tempo.values import JsonDict, label, timestamp_ms
 from zerostate.stack.api.time_range import parse_tempo_time_ns, range_ns
-from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.store import Labels, Reader, SeriesPage, SeriesQuery, Trace
-from zerostate.stack.store.aggregates.span_metrics import MINUTE_NS
 from zerostate.stack.store.model.coverage import Coverage
+from zerostate.stack.store.model.records import is_in_groups
 from zerostate.stack.traceql.syntax import (
+    Compare,
     Metrics,
     MetricsFilter,
     MetricsFunction,
@@ -32,21 +32,16 @@ MAX_POINTS: Final = 1_000_000
 """Maximum points per response, about 50 MB of JSON. Further series are dropped."""
 
 _TIMED_OUT: Final = "query timed out; the earliest steps are missing"
-_UNRECORDED_SAMPLING: Final = (
-    "some services sample without recording the rate; their spans are not extrapolated"
-)
+_COUNT: Final = MetricsFunction("count_over_time", None, (), ())
 
 
 @final
 class MetricsApi:
     """``/api/metrics/query_range``, and ``/api/metrics/query`` for a single value."""
 
-    def __init__(
-        self, reader: Reader, clock: Clock, rates: InferredRates | None = None
-    ) -> None:
+    def __init__(self, reader: Reader, clock: Clock) -> None:
         self._reader = reader
         self._clock = clock
-        self._rates = rates
 
     def routes(self) -> list[BaseRoute]:
         return [
@@ -111,14 +106,28 @@ class MetricsApi:
                 parse_int(*param, 0, MAX_TIME_NS) or max_series, max_series
             )
         warnings = [_TIMED_OUT] if page.is_partial else []
-        minutes = range(query.start_ns // MINUTE_NS, -(-query.end_ns // MINUTE_NS))
-        if query.extrapolate and self._rates and self._rates.has_sampling(minutes):
-            warnings.append(_UNRECORDED_SAMPLING)
         if len(page.series) > max_series:
             warnings.append(
                 f"result truncated to {max_series} of {len(page.series)} series"
             )
-        return replace(page, series=page.series[:max_series]), warnings
+        # Tempo's clients may reject a field that they do not know.
+        estimated = (
+            await self._estimated(query, page) if wants_estimates(params) else ()
+        )
+        page = replace(
+            page, series=page.series[:max_series], estimated=frozenset(estimated)
+        )
+        return page, warnings
+
+    async def _estimated(
+        self, query: SeriesQuery, page: SeriesPage
+    ) -> frozenset[tuple[int, Labels]]:
+        """Return `SeriesPage.estimated`, also for ``compare()``."""
+        match query.metrics:
+            case SeriesExpression(spans, Compare()) if query.extrapolate:
+                count = replace(query, metrics=SeriesExpression(spans, _COUNT))
+                return (await self._reader.series(count)).estimated
+        return page.estimated
 
 
 def _series_response(series: Iterable[JsonDict], warnings: list[str]) -> Response:
@@ -127,10 +136,12 @@ def _series_response(series: Iterable[JsonDict], warnings: list[str]) -> Respons
 
 
 def _with_value(query: SeriesQuery, page: SeriesPage) -> Iterator[JsonDict]:
+    estimated = {group for _, group in page.estimated}
     for series in page.series:
         yield {
             "labels": _labels(series.labels, query.metrics),
             "value": series.values[0],
+            **_marker(series.labels, estimated),
         }
 
 
@@ -139,6 +150,7 @@ def _with_points(
 ) -> Iterator[JsonDict]:
     times = [timestamp_ms(query, step) for step in range(query.step_count)]
     by_labels = exemplars(traces, query, page)
+    estimated = {group for _, group in page.estimated}
     for series in page.series:
         points = zip(times, series.values, strict=True)
         yield {
@@ -149,7 +161,12 @@ def _with_points(
                 if value is not None
             ],
             "exemplars": by_labels.get(series.labels, []),
+            **_marker(series.labels, estimated),
         }
+
+
+def _marker(labels: Labels, estimated: Collection[Labels]) -> JsonDict:
+    return {"estimated": True} if is_in_groups(labels, estimated) else {}
 
 
 def _labels(labels: Labels, metrics: Metrics) -> list[JsonDict]:

@@ -8,6 +8,7 @@ from zerostate.errors import InvalidQueryError
 from zerostate.stack.api.params import (
     MAX_TIME_NS,
     get_param,
+    parse_bool,
     parse_duration_ns,
     parse_int,
 )
@@ -41,7 +42,7 @@ def parse_metrics(params: QueryParams) -> tuple[Metrics, bool]:
     """Parse the TraceQL metrics query in parameter ``q`` or ``query``.
 
     Returns:
-        The query, and whether it has the hint ``with(extrapolate=true)``.
+        The query, and whether it extrapolates: by its hint, or else by `wants_estimates`.
 
     Raises:
         InvalidQueryError: The query is missing, invalid or not a metrics query.
@@ -55,7 +56,13 @@ def parse_metrics(params: QueryParams) -> tuple[Metrics, bool]:
         raise InvalidQueryError(
             "not a metrics query; add a function such as '| rate()', or use /api/search"
         )
-    return root, dict(parsed.hints).get("extrapolate") is True
+    return root, dict(parsed.hints).get("extrapolate", wants_estimates(params)) is True
+
+
+def wants_estimates(params: QueryParams) -> bool:
+    """Return the parameter ``estimate``, which Tempo and its clients do not have."""
+    param = get_param(params, "estimate")
+    return param is not None and parse_bool(*param)
 
 
 def search_range_ns(params: QueryParams) -> tuple[int, int]:

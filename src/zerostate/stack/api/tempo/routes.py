@@ -13,20 +13,16 @@ from zerostate.stack.api.tempo.errors import text_response
 from zerostate.stack.api.tempo.metrics import MetricsApi
 from zerostate.stack.api.tempo.search import SearchApi
 from zerostate.stack.api.tempo.traces import TracesApi
-from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.store import Reader
 
 _TEMPO_VERSION: Final = "2.1.0"
 """Advertised version: the last without gRPC streaming, which Grafana might otherwise use."""
 
 
-def tempo_routes(
-    reader: Reader, clock: Clock | None = None, rates: InferredRates | None = None
-) -> list[BaseRoute]:
+def tempo_routes(reader: Reader, clock: Clock | None = None) -> list[BaseRoute]:
     """Return the routes under ``/tempo``.
 
-    `clock` resolves relative time ranges and defaults to the system clock. A query that
-    extrapolates gets a warning if `rates` has any in its range.
+    `clock` resolves relative time ranges and defaults to the system clock.
     """
     routes = [
         Route("/ready", _ready),
@@ -35,7 +31,7 @@ def tempo_routes(
         *TracesApi(reader).routes(),
         *SearchApi(reader).routes(),
         *AttributesApi(reader).routes(),
-        *MetricsApi(reader, clock or SystemClock(), rates).routes(),
+        *MetricsApi(reader, clock or SystemClock()).routes(),
         Route("/{rest:path}", _unknown),
     ]
     return [Mount("/tempo", routes=routes)]

@@ -10,6 +10,7 @@ from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.stack.otlp import AnyValue, StatusCode
 from zerostate.stack.store import StoredSpan
+from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.trace_analysis.labels.peer_names import recorded_names
 from zerostate.units import NS_PER_S
 
@@ -27,7 +28,7 @@ class Connection:
         close_reason: The first reason reported, preferring a specific one to "remote".
         relay: The relay used at the last check, or None for a direct connection.
         checks: The last successful health check, by checking peer.
-        failures: Failed checks by either peer since the last success.
+        failure_weights: The sampling weight of each failed check since the last success.
         lost: The peers that closed the connection or timed out, according to the other end.
         reported_ns: The time of the latest span about the pair, by reporting peer.
         silent_ns: The last of those, if it is not closed and too old to prove it open.
@@ -39,7 +40,7 @@ class Connection:
     close_reason: str | None = None
     relay: str | None = None
     checks: dict[str, "Check"] = field(default_factory=dict)
-    failures: int = 0
+    failure_weights: list[float] = field(default_factory=list)
     lost: set[str] = field(default_factory=set)
     reported_ns: dict[str, int] = field(default_factory=dict)
     silent_ns: int | None = None
@@ -167,7 +168,7 @@ def _connection(pair: tuple[str, str], stored_spans: list[StoredSpan]) -> Connec
                 connection.lost.discard(remote)
             connection.closed_ns = span.start_ns
         elif span.status.code == StatusCode.ERROR:
-            connection.failures += 1
+            connection.failure_weights.append(weight_of(span.trace_state))
         else:
             _apply_check(connection, stored, attributes)
     return connection
@@ -182,7 +183,7 @@ def _apply_check(
         connection.lost.clear()
         if attr.CONNECTION_STOOD_S not in attributes:
             connection.since_ns = None
-    connection.failures = 0
+    connection.failure_weights.clear()
     connection.relay = as_str(attributes.get(attr.RELAY_VIA))
     connection.checks[emitter_id(stored) or ""] = Check(
         stored.span.start_ns,

@@ -7,6 +7,7 @@ from typing import cast, final
 from zerostate.errors import TraceNotFoundError
 from zerostate.semconv import spans
 from zerostate.stack.store import Trace
+from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.task_network.job_spans import JobSpan
 from zerostate.stack.task_network.schemas import (
     ChannelSettlement,
@@ -50,12 +51,23 @@ def task_summaries(
         tasks.values(), key=lambda task: (_has_ended(task), -task.spans[0].start_ns)
     )[:limit]
     is_orphaned = has_job_stopped(trace)
+    weight = _sampling_weight(trace)
     entries: list[ListedTask] = []
     for task in newest or [converted]:
         verdict = verify_task_traces(StoredTaskTraces(task))
         summary = summary_of(task, verdict, now_ns, is_orphaned=is_orphaned)
-        entries.append({**summary, "sharesTrace": bool(tasks)})
+        entry = {**summary, "sharesTrace": bool(tasks)}
+        if weight != 1:
+            entry["samplingWeight"] = weight
+        entries.append(cast("ListedTask", entry))
     return entries, len(tasks) - len(newest)
+
+
+def _sampling_weight(trace: Trace) -> float:
+    """Return the weight that the requester has recorded, or else that of any span."""
+    runs = [row for row in trace.spans if row.span.name == spans.TASK_RUN.name]
+    states = {row.span.trace_state for row in runs or trace.spans}
+    return min(map(weight_of, states), default=1)
 
 
 def has_job_stopped(trace: Trace) -> bool:

@@ -1,10 +1,15 @@
 """Tests for the peer network endpoints."""
 
+from dataclasses import replace
+
+import pytest
+
 from kit.stack.peers import MESSAGE, check, close, compared, deliver, peer, publish
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, trace_id
 from kit.stack.temp_store import query_client
 from unit.stack.api.native.test_running_tasks import Stack
 from zerostate.semconv import attributes as attr
+from zerostate.stack.otlp import Status, StatusCode
 
 RANGE = f"start={T0_NS - 60_000 * MS_NS}&end={T0_NS + 60_000 * MS_NS}"
 HOUR_MS = 3_600_000
@@ -116,6 +121,31 @@ def test_gossip_latency_is_corrected_for_clock_offsets():
 
     (message,) = get("/messages", *network).json()["messages"]
     assert (message["messageId"], message["reached"]) == (MESSAGE, 2)
+
+
+@pytest.mark.parametrize(
+    ("trace_state", "expected"), [("ot=th:0", (1, None)), ("ot=th:c", (4, True))]
+)
+def test_failed_checks_count_with_their_sampling_weight(trace_state, expected):
+    error = Status(code=StatusCode.ERROR)
+    failed = replace(check(1, "bob"), status=error, trace_state=trace_state)
+
+    (connection,) = get("", peer("alice", failed)).json()["connections"]
+
+    assert (connection["failedChecks"], connection.get("estimated")) == expected
+
+
+@pytest.mark.parametrize(
+    ("trace_state", "expected"),
+    [("", None), ("ot=th:c", "sampled"), ("ot=th:0,zerostate=partial", "partial")],
+)
+def test_message_says_how_it_was_sampled(trace_state, expected):
+    sent = peer("alice", replace(publish(1), trace_state=trace_state))
+
+    (listed,) = get("/messages", sent).json()["messages"]
+    spread = get(f"/messages/{MESSAGE}", sent).json()
+
+    assert listed.get("sampling") == spread.get("sampling") == expected
 
 
 def test_unknown_message_is_404():

@@ -1,6 +1,7 @@
 """Running tasks, and traces with several tasks, in ``/api/zs/tasks``."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 from starlette.applications import Starlette
@@ -138,3 +139,14 @@ def test_tasks_of_a_job_are_listed_and_judged_separately(stack):
     assert {task["judgement"] for task in page["tasks"]} == {"unchecked"}
     assert stack.task(task="task-2").json()["taskId"] == "task-2"
     assert stack.task(task="task-4").status_code == 404
+
+
+@pytest.mark.parametrize("params", [{}, {"state": "done"}])
+@pytest.mark.parametrize(("trace_state", "weight"), [("ot=th:0", None), ("ot=th:c", 4)])
+def test_sampled_task_is_listed_with_its_weight(params, trace_state, weight):
+    stack = Stack()
+    stack.export(of_peer("alice", replace(run(), trace_state=trace_state)))
+
+    [task] = stack.tasks(**params)["tasks"]
+
+    assert task.get("samplingWeight") == weight

@@ -88,11 +88,9 @@ class _TimedOutReader:
         return replace(await self._reader.series(query), is_partial=True)
 
 
-def _getter(reader, rates=None):
+def _getter(reader):
     """Return a function that requests a path, checks the status and decodes the body."""
-    client = AppClient(
-        Starlette(routes=tempo_routes(reader, _TwoMinutesLater(), rates))
-    )
+    client = AppClient(Starlette(routes=tempo_routes(reader, _TwoMinutesLater())))
 
     def get(path, status=200, **params):
         response = client.get(f"/tempo{path}", params=params)
@@ -110,11 +108,6 @@ def _getter(reader, rates=None):
 @pytest.fixture(scope="module")
 def tempo_get(shop):
     return _getter(shop.reader)
-
-
-@pytest.fixture
-def getter_with_rates(shop):
-    return lambda rates: _getter(shop.reader, rates)
 
 
 @pytest.fixture(scope="module")

@@ -2,17 +2,15 @@
 
 import sys
 import time
+from dataclasses import replace
 
 import pytest
 
-from kit.stack.spans import T0_NS
+from kit.stack.spans import T0_NS, batch, of_service, span
+from kit.stack.temp_store import query_client
 from zerostate.stack.api.tempo.params import parse_metrics
-from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.store.context import cancellation
 from zerostate.stack.store.segments import query_timeout
-from zerostate.trace_analysis.sampling.history import RateHistory
-from zerostate.trace_analysis.sampling.inference import Rate
-from zerostate.trace_analysis.sampling.samplers import Sampler
 
 T0_S = T0_NS // 10**9
 RANGE = {"start": T0_S, "end": T0_S + 120}
@@ -71,27 +69,40 @@ def test_extrapolate_hint_is_parsed(hint, expected):
     assert parse_metrics({"q": f"{{ }} | rate() {hint}"})[1] is expected
 
 
+def sampled_series(path, query, **params):
+    """Return the series of a sampled span and an unsampled one."""
+    sampled = replace(span(1, 1, "sampled"), trace_state="ot=th:c")
+    client = query_client(batch(of_service("web", sampled, span(2, 1, "whole"))))
+    params |= RANGE | {"q": query, "step": "120s"}
+    return client.get(f"/tempo/api/metrics/{path}", params=params).json()["series"]
+
+
+@pytest.mark.parametrize("path", ["query", "query_range"])
 @pytest.mark.parametrize(
-    ("hint", "first_minute", "has_warning"),
+    ("hint", "params", "expected"),
     [
-        ("with(extrapolate=true)", 1, True),
-        ("with(extrapolate=true)", -5, True),
-        ("with(extrapolate=true)", 3, False),
-        ("", 1, False),
+        ("", {}, (1, None)),
+        ("", {"estimate": "true"}, (4, True)),
+        ("with(extrapolate=false)", {"estimate": "true"}, (1, None)),
+        ("with(extrapolate=true)", {}, (4, None)),
     ],
 )
-def test_extrapolation_warns_of_unrecorded_sampling_in_its_range(
-    getter_with_rates, hint, first_minute, has_warning
-):
-    rates = InferredRates()
-    starts = (0, T0_S // 60 + first_minute)
-    rates.publish({"web": RateHistory(starts, (None, Rate(Sampler.LOW, 0.25)))})
+def test_estimates_are_marked_for_clients_that_ask(path, hint, params, expected):
+    query = f"{{ }} | count_over_time() by (name) {hint}"
 
-    body = getter_with_rates(rates)(
-        "/api/metrics/query_range", q=f"{{ }} | rate() {hint}", step="60s", **RANGE
-    )
+    series = sampled_series(path, query, **params)
 
-    assert ("not extrapolated" in body.get("message", "")) is has_warning
+    values = (each.get("value") or each["samples"][0]["value"] for each in series)
+    markers = (each.get("estimated") for each in series)
+    assert list(zip(values, markers, strict=True)) == [expected, (1, None)]
+
+
+def test_estimates_of_a_comparison_are_marked():
+    query = "{ } | compare({ status = error })"
+
+    series = sampled_series("query", query, estimate="true")
+
+    assert {each["estimated"] for each in series} == {True}
 
 
 def test_unlabelled_series_is_named_after_function(tempo_get):

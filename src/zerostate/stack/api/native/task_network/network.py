@@ -28,6 +28,7 @@ from zerostate.stack.api.responses import build_in_thread, json_response, v3_err
 from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.store import Reader, StoredSpan, TraceQuery
 from zerostate.stack.store.capabilities.analysis import SpanRange
+from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.task_network.network.clocks import ClockOffset, ClockOffsetGraph
 from zerostate.stack.task_network.network.connections import (
     SPAN_NAMES,
@@ -57,6 +58,7 @@ from zerostate.stack.task_network.network.silence import (
 from zerostate.stack.task_network.schemas import Peer
 from zerostate.stack.traceql.syntax import Attribute, Filter, InSet, Scope
 from zerostate.stack.traceql.tags import TagCondition
+from zerostate.trace_analysis.reading.partial_traces import PARTIAL_KEY, PARTIAL_VALUE
 from zerostate.units import NS_PER_S
 
 MAX_SPANS: Final = 5_000
@@ -236,7 +238,7 @@ class NetworkApi:
 
 
 def _connection(connection: Connection) -> PeerConnection:
-    return {
+    body: PeerConnection = {
         "peers": connection.peers,
         "isOpen": connection.closed_ns is None and connection.silent_ns is None,
         "silentSinceUnixNano": _optional_str(connection.silent_ns),
@@ -244,11 +246,14 @@ def _connection(connection: Connection) -> PeerConnection:
         "closedUnixNano": _optional_str(connection.closed_ns),
         "closeReason": connection.close_reason,
         "relay": connection.relay,
-        "failedChecks": connection.failures,
+        "failedChecks": round(sum(connection.failure_weights)),
         "checks": [
             _check(by, check) for by, check in sorted(connection.checks.items())
         ],
     }
+    if any(weight != 1 for weight in connection.failure_weights):
+        body["estimated"] = True
+    return body
 
 
 def _check(by: str, check: Check) -> HealthCheck:
@@ -278,7 +283,7 @@ def _message(
     stored: StoredSpan, names: Mapping[str, str], reached: int
 ) -> GossipMessage:
     attributes = dict(stored.span.attributes)
-    return {
+    message: GossipMessage = {
         "messageId": _message_id(stored),
         "type": as_str(attributes.get(attr.MESSAGE_TYPE)),
         "author": _optional_peer(emitter_id(stored), names),
@@ -287,6 +292,11 @@ def _message(
         "spanId": stored.span.span_id.hex(),
         "reached": reached,
     }
+    if f"{PARTIAL_KEY}={PARTIAL_VALUE}" in stored.span.trace_state:
+        message["sampling"] = "partial"
+    elif weight_of(stored.span.trace_state) != 1:
+        message["sampling"] = "sampled"
+    return message
 
 
 def _spread_response(

@@ -1,6 +1,6 @@
 """Response types of the peer network. The rules of `schemas` apply."""
 
-from typing import TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from zerostate.stack.api.paging import Paginated
 from zerostate.stack.task_network.schemas import ListedTask, Peer
@@ -29,6 +29,7 @@ class PeerConnection(TypedDict):
     closeReason: str | None
     relay: str | None
     failedChecks: int
+    estimated: NotRequired[bool]
     checks: list[HealthCheck]
 
 
@@ -59,6 +60,7 @@ class GossipMessage(TypedDict):
     traceId: str
     spanId: str
     reached: int
+    sampling: NotRequired[Literal["sampled", "partial"]]
 
 
 class GossipMessages(TypedDict):

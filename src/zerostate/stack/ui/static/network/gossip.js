@@ -24,6 +24,8 @@ export function gossipCard(page, times) {
         { class: "card gossip" },
         h("h2", {}, "Gossip propagation"),
         messageSelect(page, messages, chosen),
+        messages.some(({ sampling }) => sampling) &&
+          h("p", { class: "hint" }, "Messages are sampled, so the list has only some of them."),
         asyncSection(page, getSpread(chosen, times, page.signal), (spread) => drawSpread(spread)),
       ),
     ];
@@ -37,7 +39,7 @@ export function gossipCard(page, times) {
  */
 function messageSelect(page, messages, chosen) {
   const options = messages.map((message) => {
-    const text = `${dateTime(BigInt(message.atUnixNano)).slice(11)}  ${message.type ?? "message"} from ${message.author?.service ?? "unknown peer"}, reached ${plural(message.reached, "peer")}`;
+    const text = `${dateTime(BigInt(message.atUnixNano)).slice(11)}  ${message.type ?? "message"} from ${message.author?.service ?? "unknown peer"}, reached ${message.sampling === "partial" ? "at least " : ""}${plural(message.reached, "peer")}`;
     return h("option", { value: message.messageId, selected: message.messageId === chosen }, text);
   });
   if (!messages.some(({ messageId }) => messageId === chosen))
@@ -61,12 +63,17 @@ function drawSpread({
   notSeenAt,
   traceId,
   spanId,
+  sampling,
 }) {
   const trace = h(
     "a",
     { href: `/trace/${traceId}?span=${spanId}`, "data-nav": true },
     untrustedText(type ?? "", "", "message"),
   );
+  if (sampling === "partial") {
+    const text = ": kept for a failure. It was not sampled, so its other deliveries are unknown.";
+    return [h("p", {}, trace, " from ", peerName(author), text)];
+  }
   if (!arrivals.length || halfAfterNano === null || allAfterNano === null)
     return [h("p", {}, trace, " from ", peerName(author), ": no deliveries recorded.")];
   const columns = ["Peer", "From", "Hops", "Latency"];

@@ -233,7 +233,7 @@ function connectionRow(connection, peersById) {
       h(
         "span",
         { class: "mark warn" },
-        `${plural(connection.failedChecks, "health check")} failed`,
+        `${connection.estimated ? "~" : ""}${plural(connection.failedChecks, "health check")} failed`,
       ),
   ];
   const cells = [

@@ -12,7 +12,7 @@ const COLUMNS = [["Peer"], ["Paid", "n"], ["Earned", "n"]];
 /** @param {NetworkPayments} payments */
 export function paymentsCard({ peers, estimated, partial }) {
   const amount = (/** @type {string} */ digits) =>
-    digits === "0" ? "–" : `${estimated ? "≈ " : ""}${groupDigits(digits)}`;
+    digits === "0" ? "–" : `${estimated ? "~" : ""}${groupDigits(digits)}`;
   const rows = peers.map((peer) =>
     h(
       "tr",

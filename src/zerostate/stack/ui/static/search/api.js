@@ -145,6 +145,7 @@ function spansOf({ resource, scopeSpans }) {
  * @property {[string, string][]} labels Field names and values in TraceQL syntax.
  * @property {Map<number, number>} values Keyed by step start in ms.
  * @property {string[]} traceIds Exemplar trace IDs.
+ * @property {boolean} isEstimate Whether sampled spans contribute to it.
  */
 
 /**
@@ -165,6 +166,7 @@ export async function findSeries(query, range, signal) {
     start: String(startMs / 1000),
     end: String(endMs / 1000),
     step: `${stepMs}ms`,
+    estimate: "true",
   });
   const body = await getJson(`/tempo/api/metrics/query_range?${params}`, signal);
   /** @type {SeriesResult[]} */
@@ -175,6 +177,7 @@ export async function findSeries(query, range, signal) {
       raw.samples.map((/** @type {any} */ at) => [Number(at.timestampMs) - stepMs, at.value]),
     ),
     traceIds: raw.exemplars.map((/** @type {any} */ at) => displayValue(at.labels[0].value).text),
+    isEstimate: raw.estimated === true,
   }));
   return { series, problem: body.message ?? "" };
 }

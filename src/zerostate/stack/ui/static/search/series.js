@@ -15,6 +15,9 @@ const MAX_LINES = 10;
 
 const MAX_ROWS = 200;
 
+const ESTIMATE_HINT =
+  "Values marked ~ are estimated from sampled spans. Add with(extrapolate=false) to count stored spans.";
+
 /** Synthetic labels added by metrics functions; these are not span fields. */
 const SYNTHETIC_LABELS = ["__name__", "p", "__bucket", "__meta_type"];
 
@@ -47,7 +50,10 @@ export function seriesView(page, search, series, problem) {
     title,
     timesS: times.map((ms) => ms / 1000),
     series: named,
-    format,
+    format: marked(
+      format,
+      shown.some(({ isEstimate }) => isEstimate),
+    ),
     heightPx: 260,
     onSelect: open,
     showsLatest: true,
@@ -61,6 +67,7 @@ export function seriesView(page, search, series, problem) {
       { class: "card" },
       chart,
       h("p", { class: "hint" }, "Click a point or drag across a range to view traces."),
+      series.some(({ isEstimate }) => isEstimate) && h("p", { class: "hint" }, ESTIMATE_HINT),
     ),
     h(
       "div",
@@ -68,6 +75,15 @@ export function seriesView(page, search, series, problem) {
       table(search, ordered, format),
     ),
   );
+}
+
+/**
+ * @param {(value: number) => string} format
+ * @param {boolean} isEstimate
+ * @returns {(value: number) => string}
+ */
+function marked(format, isEstimate) {
+  return isEstimate ? (value) => `~${format(value)}` : format;
 }
 
 /** @param {SeriesResult} series */
@@ -151,7 +167,7 @@ function table(search, series, format) {
         untrustedText(nameOf(item)),
       ),
       ...[Math.min(...values), mean, Math.max(...values), values.at(-1) ?? 0].map((value) =>
-        h("td", { class: "n" }, format(value)),
+        h("td", { class: "n" }, marked(format, item.isEstimate)(value)),
       ),
       h(
         "td",

@@ -30,6 +30,7 @@ const UNINSTRUMENTED_PEER =
  * @property {string} operation
  * @property {string} kind
  * @property {number} spans
+ * @property {boolean} [estimated]
  * @property {number} us Sum of their durations.
  * @property {number} [sampled] Only in the row for self time: the size of its sample.
  */
@@ -64,15 +65,16 @@ async function aggregate(spans, times, signal) {
         q: `${spans} | ${sum} by (resource.service.name, name, kind)`,
         start: String(Math.floor(times.startMs / 1000)),
         end: String(Math.ceil(times.endMs / 1000)),
+        estimate: "true",
       });
       const { series } = await getJson(`/tempo/api/metrics/query?${query}`, signal);
-      for (const { labels, value } of series ?? []) {
+      for (const { labels, value, estimated } of series ?? []) {
         const [service, operation, kind] = labels.map((/** @type {any} */ label) =>
           String(label.value?.stringValue ?? ""),
         );
         const key = JSON.stringify([service, operation, kind]);
         const known = operations.get(key) ?? { service, operation, kind, spans: 0, us: 0 };
-        operations.set(key, { ...known, [field]: field === "us" ? value * 1e6 : value });
+        operations.set(key, { ...known, estimated, [field]: field === "us" ? value * 1e6 : value });
       }
     }),
   );
@@ -187,7 +189,7 @@ function table(label, operations, range, isDownstream) {
         title: "Spans",
         isNumber: true,
         by: ({ spans }) => spans,
-        cell: ({ spans }) => number(spans),
+        cell: ({ spans, estimated }) => `${estimated ? "~" : ""}${number(Math.round(spans))}`,
       },
       {
         key: "mean",

@@ -4,7 +4,7 @@
 /** @import { TaskList, TaskSummary } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 import { h, notice, untrustedText } from "../base/dom.js";
-import { ago, dateTime, duration, plural, shortId } from "../base/format.js";
+import { ago, dateTime, duration, number, plural, shortId } from "../base/format.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { peerName } from "../base/peers.js";
 import { isInUse } from "../base/poll.js";
@@ -95,7 +95,11 @@ function tasksQuery(params, times) {
  */
 function countText({ tasks, nextPageToken, partial, omittedTasks }, params, hasJobs) {
   const isSearch = isFiltered(params);
-  const count = plural(tasks.length, isSearch ? "matching task" : "task");
+  const noun = isSearch ? "matching task" : "task";
+  const estimate = tasks.reduce((sum, { samplingWeight = 1 }) => sum + samplingWeight, 0);
+  const count = tasks.some(({ samplingWeight }) => samplingWeight)
+    ? `A sample of ${number(tasks.length)} of ~${plural(Math.round(estimate), noun)}`
+    : plural(tasks.length, noun);
   const isAll = !nextPageToken && !partial && !omittedTasks && !params.get("page");
   const scope = isAll ? "in this time range" : "on this page, which covers part of the time range";
   if (isSearch || !hasJobs) return `${count} ${scope}`;
