@@ -47,7 +47,7 @@ WEIGHTS = {
     "first minute": 10,
     "second minute": 4 + 1,
     "certain": 1,
-    "recorded": 2,
+    "recorded": 2 * 10,
     "only random": 10,
     "other environment": 1,
     "other namespace": 1,
@@ -57,7 +57,7 @@ WEIGHTS = {
 def weighted(reader):
     rates = InferredRates()
     periods = Rate(Sampler.LOW, 0.1), Rate(Sampler.LOW, 0.25)
-    history = RateHistory((0, MINUTE + 1), periods, has_thresholds=True)
+    history = RateHistory((0, MINUTE + 1), periods, has_final_weights=True)
     rates.publish({key_of(Service("web")): history})
     return with_inferred_weights(reader, rates)
 
@@ -74,7 +74,7 @@ def page_of(query_store, text, *, extrapolate=True):
 
 
 @pytest.mark.parametrize("spans", ["{ }", "{ traceDuration > 0s }"])
-def test_series_weight_only_the_spans_without_a_threshold(query_store, spans):
+def test_series_weight_only_the_spans_without_a_final_weight(query_store, spans):
     page = page_of(query_store, f"{spans} | count_over_time() by (name)")
 
     assert {e.labels[0][1]: e.values[0] for e in page.series} == WEIGHTS
@@ -119,7 +119,7 @@ def test_series_count_stored_spans_without_extrapolation(query_store):
     ],
     ids="".join,
 )
-def test_span_metrics_weight_only_the_spans_without_a_threshold(query_store, fields):
+def test_span_metrics_weight_only_the_spans_without_a_final_weight(query_store, fields):
     query = MetricsQuery(first_minute=MINUTE, last_minute=MINUTE + 1, **fields)
 
     rows = query_store([BATCH], lambda e: weighted(e).operation_metrics(query))

@@ -88,13 +88,13 @@ class InferredRates:
         return weights
 
     def span_weights(self, spans: Spans) -> Array:
-        """Return the inferred weight of each span, which is 1 if it records a threshold."""
+        """Return the inferred weight of each span, which is 1 if its recorded one is final."""
         weights = np.ones(len(spans.rows))
         if not self:
             return weights
         traces = traces_of(spans.rows)
         for history, is_own in self._histories(*services_of(spans)):
-            is_scaled = is_own & ~spans.rows["has_threshold"]
+            is_scaled = is_own & ~spans.rows["has_final_weight"]
             weights[is_scaled] = history.trace_weights(traces[is_scaled])
         return weights
 

@@ -24,7 +24,7 @@ _STEPS_PER_MINUTE: Final = 60 // STEP_S
 
 
 class _Requests(NamedTuple):
-    """The weight of the HTTP server spans with and without a threshold."""
+    """The weight of the HTTP server spans with and without a final weight."""
 
     recorded: float
     unrecorded: float
@@ -64,7 +64,7 @@ class RateChecks:
             steps = ((rows["start_s"] - steps_s.start) // STEP_S).astype(int)
             totals = (
                 np.bincount(steps, rows["weight"] * mask, len(steps_s)).tolist()
-                for mask in (rows["has_threshold"], ~rows["has_threshold"])
+                for mask in (rows["has_final_weight"], ~rows["has_final_weight"])
             )
             counted = zip(steps_s, map(_Requests, *totals), strict=True)
             self._steps.setdefault(service, {}).update(counted)

@@ -51,9 +51,9 @@ class RateTracker:
         for service, entries in _entries_by_service(spans, times_s):
             key = key_of(service)
             history = self._histories.get(key, RateHistory()).with_entries(entries)
-            # A span with a threshold has passed another sampler, whatever its id.
-            if len(unrecorded := entries[~entries["has_threshold"]]):
-                history = self._revised(key, history, _examined(unrecorded), times_s)
+            # Work that was kept for its outcome may have any id.
+            if len(sampled_entries := entries[~entries["has_final_weight"]]):
+                history = self._revised(key, history, sampled_entries, times_s)
             self._histories[key] = history
             if history.inferred_at(times_s[-1] // 60):
                 sampled.add(service)
@@ -76,14 +76,15 @@ class RateTracker:
         self._published.publish(self._histories)
 
     def _revised(
-        self, key: str, history: RateHistory, new: Array, times_s: range
+        self, key: str, history: RateHistory, entries: Array, times_s: range
     ) -> RateHistory:
+        new, is_weighted = _examined(entries), bool((entries["weight"] > 1).any())
         context = _adjacent(self._contexts.pop(key, new[:0]), history, times_s)
         traces = _distinct(np.concatenate([context, new]))
         self._contexts[key] = _nearest(traces, times_s)
         if len(self._contexts) > _MAX_CONTEXTS:
             del self._contexts[next(iter(self._contexts))]
-        return history.with_traces(traces)
+        return history.with_traces(traces, is_weighted=is_weighted)
 
     def save(self, minutes: Collection[int]) -> set[int]:
         """Store the rates, and return those of some minutes whose weights have changed."""

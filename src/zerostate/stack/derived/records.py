@@ -344,7 +344,7 @@ class _RateHistory(_Map):
     rates: tuple[_Rate | None, ...]
     last_minute: int
     refuted: tuple[_Rate, ...] = ()
-    has_thresholds: bool = False
+    has_final_weights: bool = False
     keeps_failures_from: int | None = None
 
 

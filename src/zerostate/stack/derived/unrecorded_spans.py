@@ -1,4 +1,4 @@
-"""The queries that tell spans with a recorded sampling threshold from those without one."""
+"""The queries that tell spans with a final sampling weight from the others."""
 
 import json
 from collections import defaultdict
@@ -17,7 +17,7 @@ from zerostate.stack.store.aggregates.span_metrics import (
     OperationMetrics,
 )
 from zerostate.stack.store.model.records import InferredWeight, Labels
-from zerostate.stack.store.model.sampling_weight import THRESHOLD_PATTERN
+from zerostate.stack.store.model.sampling_weight import FINAL_WEIGHT_PATTERN
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import (
@@ -41,7 +41,9 @@ from zerostate.trace_analysis.reading.service_names import (
 _LAST_NS: Final = 2**63 - 1
 """The latest time that both SQL engines compare exactly."""
 
-_HAS_THRESHOLD: Final = f"span:traceState =~ {json.dumps(f'.*{THRESHOLD_PATTERN}.*')}"
+_HAS_FINAL_WEIGHT: Final = (
+    f"span:traceState =~ {json.dumps(f'.*{FINAL_WEIGHT_PATTERN}.*')}"
+)
 _NO_ENVIRONMENT: Final = " && ".join(
     f'!(resource.{key} =~ ".+")' for key in ENVIRONMENT_KEYS
 )
@@ -61,7 +63,7 @@ _LIKE_ROLLUPS: Final = MetricsFunction(
 def inferred_weights(
     rates: InferredRates, services: Iterable[Service], minutes: range
 ) -> tuple[InferredWeight, ...]:
-    """Return the weights of the spans without a threshold. The first and last apply further."""
+    """Return the factors for the spans without a final weight. The first and last apply further."""
     groups = defaultdict[tuple[range, float], list[Service]](list)
     for service in sorted(services):
         history = rates.of(service)
@@ -72,7 +74,7 @@ def inferred_weights(
             if (weight := rates.weight(service, first)) != 1:
                 groups[starts_ns, weight].append(service)
     return tuple(
-        InferredWeight(_spans_of(own, f"!({_HAS_THRESHOLD})"), starts_ns, weight)
+        InferredWeight(_spans_of(own, f"!({_HAS_FINAL_WEIGHT})"), starts_ns, weight)
         for (starts_ns, weight), own in groups.items()
     )
 
@@ -83,7 +85,7 @@ async def recorded_weights(
     rows: Sequence[OperationMetrics],
     services: Collection[Service],
 ) -> list[float]:
-    """Return the part of each row's weight that spans of `services` with a threshold contribute.
+    """Return the part of each row's weight that spans of `services` with a final weight contribute.
 
     Raises:
         QueryDeadlineError: The spans could not be counted in time.
@@ -95,7 +97,9 @@ async def recorded_weights(
         (row.minute, row.identity, row.kind, row.status, row.operation): index
         for index, row in enumerate(rows)
     }
-    spans = SeriesExpression(Filter(_spans_of(services, _HAS_THRESHOLD)), _LIKE_ROLLUPS)
+    spans = SeriesExpression(
+        Filter(_spans_of(services, _HAS_FINAL_WEIGHT)), _LIKE_ROLLUPS
+    )
     for part in split_query(query):
         counts = _series_query(spans, part)
         page = await reader.series(counts)

@@ -93,7 +93,7 @@ class _WeightedReader(ForwardingReader):
         mixed = [
             service
             for service, weight in weights.items()
-            if weight != 1 and self._rates.of(service).has_thresholds
+            if weight != 1 and self._rates.of(service).has_final_weights
         ]
         recorded = await recorded_weights(self._reader, part, rows, mixed)
         return [

@@ -21,15 +21,15 @@ class RateHistory(NamedTuple):
         rates: The rate of each period, or None without sampling.
         last_minute: The last minute whose traces were examined.
         refuted: The rates that the service's metrics contradict, which therefore do not apply.
-        has_thresholds: Whether some of its spans record their probability. No rate applies to those.
-        keeps_failures_from: The minute since which all of its failed requests do so, if any.
+        has_final_weights: Whether some of its spans were kept for their outcome. No rate applies to those.
+        keeps_failures_from: The minute since which all of its failed requests were, if any.
     """
 
     starts: tuple[int, ...] = (0,)
     rates: tuple[Rate | None, ...] = (None,)
     last_minute: int = -1
     refuted: tuple[Rate, ...] = ()
-    has_thresholds: bool = False
+    has_final_weights: bool = False
     keeps_failures_from: int | None = None
 
     @property
@@ -72,7 +72,7 @@ class RateHistory(NamedTuple):
         pairs = zip(self.starts[1:], pairwise(self.valid_rates), strict=True)
         return (n for n, (old, new) in pairs if weight_of(old) != weight_of(new))
 
-    def with_traces(self, traces: Array) -> Self:
+    def with_traces(self, traces: Array, *, is_weighted: bool = False) -> Self:
         """Infer the rates of the minutes from the first to the last of some `TRACE` rows again."""
         first, last = int(traces["at_s"].min()) // 60, int(traces["at_s"].max()) // 60
         is_new = self.last_minute < 0
@@ -83,7 +83,8 @@ class RateHistory(NamedTuple):
             later = [(last + 1, self.inferred_at(last + 1))]
             later += (each for each in old if each[0] > last + 1)
         before = earlier[-1][1] if earlier else None
-        own = infer_rates(traces, before, tuple(rate for _, rate in later[:1]))
+        after = tuple(rate for _, rate in later[:1])
+        own = infer_rates(traces, before, after, is_weighted=is_weighted)
         merged = groupby([*earlier, *own, *later], itemgetter(1))
         starts, rates = zip(*(next(run) for _, run in merged), strict=True)
         return self._replace(
@@ -91,16 +92,20 @@ class RateHistory(NamedTuple):
         )
 
     def with_entries(self, rows: Array) -> Self:
-        """Note which of the `SPAN` rows that entered the service record a threshold."""
+        """Note which of the `SPAN` rows that entered the service have a final weight."""
         failed = rows[rows["failed"]]
         minutes = (failed["start_s"] // 60).astype(int)
         first = self.keeps_failures_from
-        if len(kept := minutes[failed["has_threshold"]]):
+        if len(kept := minutes[failed["has_final_weight"]]):
             first = int(kept.min() if first is None else kept.min(initial=first))
         elif self.keeps_failures(minutes).any():
             first = None
-        has_thresholds = self.has_thresholds or bool(rows["has_threshold"].any())
-        return self._replace(has_thresholds=has_thresholds, keeps_failures_from=first)
+        has_final_weights = self.has_final_weights or bool(
+            rows["has_final_weight"].any()
+        )
+        return self._replace(
+            has_final_weights=has_final_weights, keeps_failures_from=first
+        )
 
     def with_verdict(self, rate: Rate, *, is_confirmed: bool) -> Self:
         """Record whether the service's metrics confirm or refute a rate."""

@@ -70,6 +70,11 @@ _RATES: Final[tuple[Rate | None, ...]] = (
 )
 _STATES: Final = {rate: state for state, rate in enumerate(_RATES)}
 
+_LIKE_THRESHOLDS: Final = np.array(
+    [rate is not None and rate.sampler is Sampler.INVERTED_LOW_56 for rate in _RATES]
+)
+"""A mask of the rates that keep the same ids as a threshold."""
+
 
 def _entry_cost(rate: Rate | None) -> float:
     if rate is None:
@@ -87,7 +92,11 @@ def weight_of(rate: Rate | None) -> float:
 
 
 def infer_rates(
-    traces: Array, before: Rate | None, after: tuple[Rate | None, ...] = ()
+    traces: Array,
+    before: Rate | None,
+    after: tuple[Rate | None, ...] = (),
+    *,
+    is_weighted: bool = False,
 ) -> list[tuple[int, Rate | None]]:
     """Return the first minute of each period with one rate, and that rate or None.
 
@@ -95,9 +104,12 @@ def infer_rates(
         traces: At least one row of `TRACE`, each with another id.
         before: The rate that is known to precede them.
         after: The one that is known to follow them, if any is.
+        is_weighted: Whether the spans record a threshold, which skews their ids too.
     """
     minutes, rows = np.unique(traces["at_s"] // 60, return_inverse=True)
     evidence = _evidence(traces, rows, len(minutes))
+    if is_weighted:
+        evidence[:, _LIKE_THRESHOLDS] = -2 * _ENTRY_COSTS.max()
     known = [before, *after]
     if not any(known) and _largest_gain(evidence) < CHANGE_EVIDENCE:
         return [(int(minutes[0]), None)]

@@ -86,9 +86,19 @@ def test_failures_that_were_kept_for_certain_are_not_scaled(step):
     assert [each["count"] for each in groups["groups"]] == [len(failing_s)]
 
 
-@pytest.mark.parametrize("sampler", [php, python])
-def test_service_whose_spans_all_record_a_threshold_gets_no_rate(sampler):
-    spans = traffic(lambda trace_id, _: "ot=th:c" if sampler(trace_id, 0.25) else None)
+def test_ratio_of_an_sdk_multiplies_the_weight_of_a_later_processor():
+    def state_of(trace_id, _at_s):
+        return "ot=th:c" if php(trace_id, 0.25) and python(trace_id, 0.5) else None
+
+    spans = traffic(state_of)
+
+    [graph] = views_of(spans, "service-graph")
+
+    assert figures(*graph["services"]) == (8 * len(spans) // 2, 0, True)
+
+
+def test_ids_that_a_threshold_explains_give_no_rate():
+    spans = traffic(lambda trace_id, _: "ot=th:c" if php(trace_id, 0.25) else None)
 
     graph, gaps = views_of(spans, "service-graph", "gaps")
 

@@ -122,10 +122,11 @@ def weight_in(query: SeriesQuery, row: StoredSpan, tree: TraceTree) -> float:
     # A row without a span id stands for a log record, which no sampler has dropped.
     if not (query.extrapolate and row.span.span_id):
         return 1
+    recorded = weight_of(row.span.trace_state)
     for condition, starts_ns, weight in query.inferred_weights:
         if row.span.start_ns in starts_ns and span_matches(condition, row, tree):
-            return weight
-    return weight_of(row.span.trace_state)
+            return recorded * weight
+    return recorded
 
 
 def _aggregate_steps(

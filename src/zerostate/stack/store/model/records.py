@@ -179,7 +179,7 @@ class SpanPage:
 
 
 class InferredWeight(NamedTuple):
-    """The weight of the spans that start in a range and meet a condition, but do not record it."""
+    """A factor for the weight of the spans that start in a range and meet a condition."""
 
     condition: Expression
     starts_ns: range
@@ -191,8 +191,8 @@ class SeriesQuery:
     """A TraceQL metrics range query over span start times in [`start_ns`, `end_ns`).
 
     `step_ns` is at least 1. After `timeout_s`, a partial result is returned. With
-    `extrapolate`, each span counts with the first of `inferred_weights` that applies, or else
-    with its recorded sampling weight. With `by_end`, the range and
+    `extrapolate`, each span counts with its recorded sampling weight, times the first of
+    `inferred_weights` that applies. With `by_end`, the range and
     the steps apply to end times, which ``compare()`` does not support. ``rate()``
     divides by the part of each step that is within `coverage`.
 

@@ -7,10 +7,15 @@ sampling probability was (2^56 - T) / 2^56, and the weight is its inverse.
 import re
 from typing import Final
 
+from zerostate.trace_analysis.reading.partial_traces import PARTIAL_PATTERN
+
 _OT_FIELD: Final = "(?:^|,)[ \t]*ot=(?:[^,]*;)?%s(?:;|[ \t\n]*(?:,|$))"
 
 THRESHOLD_PATTERN: Final = _OT_FIELD % "th:([0-9a-f]{1,14})"
 """Captures the threshold of a tracestate. Python and RE2 interpret it identically."""
+
+FINAL_WEIGHT_PATTERN: Final = f"(?:{_OT_FIELD % 'th:0{1,14}'}|{PARTIAL_PATTERN})"
+"""Matches a span that was kept for its outcome, whatever an earlier sampler had decided."""
 
 THRESHOLD_DIGITS: Final = 14
 """Hex digits of a threshold, whose trailing zeros may be omitted."""
@@ -30,11 +35,12 @@ CLICKHOUSE_WEIGHT: Final = (
 """SQL equivalent of `weight_of`, as a float."""
 
 _THRESHOLD: Final = re.compile(THRESHOLD_PATTERN)
+_FINAL_WEIGHT: Final = re.compile(FINAL_WEIGHT_PATTERN)
 
 
-def has_threshold(trace_state: str) -> bool:
-    """Return whether a span records its sampling probability, which may be 1."""
-    return bool(trace_state and _THRESHOLD.search(trace_state))
+def has_final_weight(trace_state: str) -> bool:
+    """Return whether a span's recorded weight is complete, so that no inferred one applies."""
+    return bool(trace_state and _FINAL_WEIGHT.search(trace_state))
 
 
 def threshold_of(trace_state: str) -> int:

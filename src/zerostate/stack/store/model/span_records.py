@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 
 from zerostate.stack.otlp import SpanKind, StatusCode
 from zerostate.stack.store.model.records import SpanOrigin, StoredSpan
-from zerostate.stack.store.model.sampling_weight import has_threshold, weight_of
+from zerostate.stack.store.model.sampling_weight import has_final_weight, weight_of
 from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.reading.columns.spans import SpanRecord, Spans
 from zerostate.trace_analysis.reading.message_ids import (
@@ -47,7 +47,7 @@ def records_of(rows: Iterable[StoredSpan]) -> list[SpanRecord]:
             origins[id(row.origin)],
             failed,
             weight_of(span.trace_state),
-            has_threshold(span.trace_state),
+            has_final_weight(span.trace_state),
             [(link.trace_id, link.span_id) for link in span.links],
             schedule_of(span.kind, facts.attributes, span.start_ns, span.duration_ns),
             _message_id(span.kind, facts.attributes),

@@ -38,7 +38,7 @@ def span_weight(query: SeriesQuery) -> exp.Expr:
         is_during = exp.column("start_ns").between(starts_ns[0], starts_ns[-1])
         applies = exp.and_(exp.column(f"inferred{number}"), is_during)
         choice = choice.when(applies, exp.cast(exp.convert(weight), "DOUBLE"))
-    return choice.else_(WEIGHT.copy())
+    return exp.paren(WEIGHT * choice.else_(exp.convert(1)))
 
 
 def span_count(query: SeriesQuery) -> exp.Expr:

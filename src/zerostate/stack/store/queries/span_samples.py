@@ -23,7 +23,7 @@ from zerostate.stack.store.capabilities.window_sample import (
 )
 from zerostate.stack.store.context.urgent_reads import URGENT_TIMEOUT_S, is_urgent
 from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
-from zerostate.stack.store.model.sampling_weight import THRESHOLD_PATTERN
+from zerostate.stack.store.model.sampling_weight import FINAL_WEIGHT_PATTERN
 from zerostate.stack.store.queries.backend import (
     BackendSnapshot,
     TooManySpansError,
@@ -193,7 +193,7 @@ def convert(
         rows["time_s"] = table["duration_ns"].to_numpy() / NS_PER_S
         rows["failed"] = table["status"].to_numpy() == StatusCode.ERROR
         rows["weight"], rows["origin"] = weights, origins[0]
-        rows["has_threshold"] = _have_thresholds(table["trace_state"])
+        rows["has_final_weight"] = _have_final_weights(table["trace_state"])
         rows["due_in_s"], rows["retry_in_s"] = _schedules(table, facts)
         rows["partition"], rows["message_id"] = _message_ids(len(table), facts)
         rows["shape"], distinct = distinct_facts(table, facts, readers)
@@ -207,13 +207,13 @@ def convert(
         return Converted(rows, shapes, origins[1], np.column_stack([owners, linked]))
 
 
-def _have_thresholds(states: pa.ChunkedArray) -> Array | bool:
+def _have_final_weights(states: pa.ChunkedArray) -> Array | bool:
     if states.null_count == len(states):
         return False
     encoded = (
         states.cast(pa.string()).fill_null("").combine_chunks().dictionary_encode()
     )
-    distinct = pc.match_substring_regex(encoded.dictionary, THRESHOLD_PATTERN)
+    distinct = pc.match_substring_regex(encoded.dictionary, FINAL_WEIGHT_PATTERN)
     return np.asarray(distinct.take(encoded.indices))
 
 

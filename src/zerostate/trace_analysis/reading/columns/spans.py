@@ -30,14 +30,14 @@ SPAN: Final = np.dtype(
         *((name, "u8") for name in ("trace_high", "trace_low", "key", "parent")),
         *((name, "f8") for name in ("start_s", "time_s")),
         *((name, "f4") for name in Schedule._fields),
-        ("has_threshold", "?"),
+        ("has_final_weight", "?"),
         *(("weight", "f4"), ("shape", "i4"), ("origin", "i4"), ("failed", "?")),
         *(("has_error_status", "?"), ("partition", "i2"), ("message_id", "u8")),
     ],
     align=True,
 )
 """``key`` and ``parent`` are results of `span_keys`; ``weight`` is the sampling weight,
-and ``has_threshold`` says whether the span records it.
+and ``has_final_weight`` says that no inferred rate applies to it.
 Unlike ``has_error_status``, ``failed`` excludes rejections and includes implied failures.
 ``due_in_s`` and ``retry_in_s`` are the fields of `Schedule`, and the last two those of
 `MessageId`."""
@@ -62,7 +62,7 @@ class SpanRecord(NamedTuple):
     origin: Origin
     failed: bool = False
     weight: float = 1
-    has_threshold: bool = False
+    has_final_weight: bool = False
     links: Sequence[tuple[bytes, bytes]] = ()
     schedule: Schedule = UNSCHEDULED
     message: MessageId = NO_MESSAGE_ID
@@ -98,7 +98,7 @@ class Spans(NamedTuple):
         rows["parent"] = keys_of([(span.trace_id, span.parent_id) for span in spans])
         rows["start_s"] = seconds_of(np.array([e.start_ns for e in spans], np.uint64))
         rows["time_s"] = [(span.end_ns - span.start_ns) / NS_PER_S for span in spans]
-        rows["has_threshold"] = [span.has_threshold for span in spans]
+        rows["has_final_weight"] = [span.has_final_weight for span in spans]
         rows["weight"] = [span.weight for span in spans]
         rows["failed"] = [span.failed for span in spans]
         rows["due_in_s"] = [span.schedule.due_in_s for span in spans]
