@@ -325,6 +325,18 @@ def test_job_is_kept_with_its_late_spans(sampling: Make) -> None:
     assert [each.trace_state for each in harness.sink.spans()] == ["", ""]
 
 
+def test_drop_policy_applies_to_jobs(sampling: Make) -> None:
+    peer = Resource(((attr.PEER_ID, "id-alice"),))
+    everything = "{name: all, type: always_sample}"
+    harness = sampling(
+        f"{{name: no, type: drop, drop: {{drop_sub_policy: [{everything}]}}}}"
+    )
+
+    harness.send(span(1, attributes=((attr.JOB_ID, "job-1"),)), resource=peer)
+
+    assert harness.decide() == set()
+
+
 FAILED_WORK = "{name: failures, type: failed_work}"
 
 

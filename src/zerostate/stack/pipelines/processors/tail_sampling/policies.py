@@ -102,11 +102,16 @@ class PolicyEvaluator:
             else:
                 self._samples.append((self._rule(policy), _is_limited(policy)))
 
-    def decide(self, traces: TraceAggregates, now_ns: int) -> Numbers:
-        """Return each trace's sampling probability, or 0 if the trace is dropped."""
+    def drops(self, traces: TraceAggregates, now_ns: int) -> Numbers:
+        """Return a mask of the traces that a ``drop`` policy matches."""
         is_dropped = np.zeros(len(traces), bool)
         for rule in self._drops:
             is_dropped |= rule(traces, now_ns) > 0
+        return is_dropped
+
+    def decide(self, traces: TraceAggregates, now_ns: int) -> Numbers:
+        """Return each trace's sampling probability, or 0 if the trace is dropped."""
+        is_dropped = self.drops(traces, now_ns)
         kept = np.zeros(len(traces))
         for rule, is_limited in self._samples:
             is_open = ~is_dropped

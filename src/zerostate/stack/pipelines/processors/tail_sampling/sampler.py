@@ -214,7 +214,8 @@ class Sampler:
         is_kept = self._pending.is_kept[rows]
         late = {ids[index]: index for index in is_kept.nonzero()[0].tolist()}
         # A job's trace is the record of its cost and receipts, so peers never sample it either.
-        is_kept |= traces.matches[:, _IS_JOB]
+        jobs = traces.matches[:, _IS_JOB].nonzero()[0]
+        is_kept[jobs] |= ~self._policies.drops(traces[jobs], now_ns)
         if failing:
             is_kept |= np.fromiter(
                 (trace_id in failing for trace_id in ids), bool, len(ids)
