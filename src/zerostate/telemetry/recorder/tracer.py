@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from opentelemetry.trace import TraceState
 
     from zerostate.telemetry.recorder.core import RecorderCore
-    from zerostate.telemetry.recorder.deferred.local_traces import LocalTraces
+    from zerostate.telemetry.recorder.deferred.local_trace import LocalTraceSource
     from zerostate.telemetry.recorder.scope import Scope
 
 _ROOT_BITS: Final = SAMPLED | RANDOM | DEFAULT_OPTIONS
@@ -72,7 +72,7 @@ class RecorderTracer(Tracer):
         core: "RecorderCore",
         scope: "Scope",
         verdicts: SamplingDecider,
-        local_traces: "LocalTraces | None" = None,
+        local_traces: "LocalTraceSource | None" = None,
     ) -> None:
         self.origin: Final = Origin(core, scope)
         self.verdicts: Final = verdicts

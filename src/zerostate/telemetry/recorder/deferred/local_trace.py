@@ -45,6 +45,10 @@ class Owner(Protocol):
     def decide(self, local: "LocalTrace", reason: Reason) -> None: ...
 
 
+class LocalTraceSource(Protocol):
+    def of(self, span: RecordedSpan, parent: "LocalTrace | None") -> "LocalTrace": ...
+
+
 @final
 class LocalTrace:
     """The descendants of an entry span in this process. It ends with the last of them.

@@ -100,25 +100,27 @@ class LocalTraces:
         return local
 
     def on_end(self, local: LocalTrace) -> None:
-        """Decide work whose spans have all ended, and learn its duration."""
-        reason = self._reason(local, local.end_ns)
+        self.decide(local, self.conclude(local))
+
+    def conclude(self, local: LocalTrace) -> Reason:
+        """Return the reason to keep work whose spans have all ended, and learn its duration."""
+        reason = self.reason(local, local.end_ns)
         # Errors are often fast, and would make the recovered operation look slow.
         if not local.reason and local.has_entry_ended:
             self._durations.of(local.name).observe(local.start_ns, local.end_ns)
-        self.decide(local, reason)
+        return reason
 
     def decide(self, local: LocalTrace, reason: Reason) -> None:
         """Give a verdict for at least `reason`, unless another thread does or has."""
         if not self._pending.pop(local, False):
             return
-        if reason := max(reason, local.reason):
-            verdict = self._verdict(local, reason)
-        else:
-            verdict = SAMPLED_IN if local.is_sampled else SAMPLED_OUT
-        local.verdict = verdict
+        verdict = local.verdict = self.verdict(local, reason)
         local.release(verdict)
 
-    def _verdict(self, local: LocalTrace, reason: Reason) -> Verdict:
+    def verdict(self, local: LocalTrace, reason: Reason) -> Verdict:
+        """Return the fate of `local` for at least `reason`, and charge its budget."""
+        if not (reason := max(reason, local.reason)):
+            return SAMPLED_IN if local.is_sampled else SAMPLED_OUT
         threshold = self._budgets[reason].offer(len(local.held) or 1)
         head = otel_state(local.trace_state) if local.trace_state else NO_STATE
         randomness = head.randomness
@@ -136,7 +138,8 @@ class LocalTraces:
         certain = Reason.NONE if threshold else reason
         return Verdict(is_kept=True, reason=certain, trace_state=state)
 
-    def _reason(self, local: LocalTrace, until_ns: int) -> Reason:
+    def reason(self, local: LocalTrace, until_ns: int) -> Reason:
+        """Return the reason to keep work that has run until the given time."""
         limit_ns = self._durations.of(local.name).limit_ns
         if until_ns - local.start_ns > limit_ns:
             return max(local.reason, Reason.SLOW)
@@ -154,7 +157,7 @@ class LocalTraces:
         for position, (local, wait) in enumerate(reversed(waits.items())):
             # A span leaves the registry just before it is added, so one sweep proves nothing.
             if wait.is_abandoned and local not in running:
-                self.decide(local, self._reason(local, local.end_ns))
+                self.decide(local, self.reason(local, local.end_ns))
                 continue
             wait.is_abandoned = local not in running
             held_bytes += _measured_bytes(local, wait)
@@ -162,7 +165,7 @@ class LocalTraces:
             if is_overdue or held_bytes > MAX_HELD_BYTES or position >= MAX_PENDING:
                 self.decide(local, Reason.SLOW)
             elif not wait.is_abandoned:
-                self._keep_if_certain(local, self._reason(local, now_ns))
+                self._keep_if_certain(local, self.reason(local, now_ns))
 
     def _keep_if_certain(self, local: LocalTrace, reason: Reason) -> None:
         # Otherwise it waits, because a later failure would have another budget.
@@ -185,13 +188,13 @@ class LocalTraces:
         """Decide the work whose entry span has ended."""
         for local in self._pending.copy():
             if local.has_entry_ended:
-                self.decide(local, self._reason(local, local.end_ns))
+                self.decide(local, self.reason(local, local.end_ns))
 
     def close(self) -> None:
         """Decide all work, because the process is about to exit."""
         self.flush()
         for local in self._pending.copy():
-            self.decide(local, self._reason(local, self._clock.wall_ns()))
+            self.decide(local, self.reason(local, self._clock.wall_ns()))
 
     def _wake(self) -> None:
         self._is_idle = False
