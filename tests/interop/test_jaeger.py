@@ -141,14 +141,14 @@ def running_peers(backend, directory, ahead_s=0, **settings):
                 assert end(peer.process)[0] == 0
 
 
-def submit(directory, module="word_count.wasm", *options):
+def submit(directory, module="word_count.wasm", *options, fails=False):
     """Submit a task and return its trace id."""
     code, output, errors = zerostate(
         *("task", "submit", TASKS / module, "--members", "2", *options),
         *("--node", "requester", "--json"),
         cwd=directory,
     )
-    assert code == 0, errors
+    assert bool(code) == fails, errors
     return json.loads(output)["trace_id"]
 
 
@@ -242,6 +242,16 @@ def test_jaeger_shows_each_span_of_a_task_once(storage, ahead_s, tmp_path):
         tag["value"] for tag in tags if tag["key"].endswith("clock_offset_ns")
     )
     assert round(sum(offsets_ns) / 1e9) == ahead_s
+
+
+def test_jaeger_shows_a_failed_unsampled_task_as_one_tree(tmp_path):
+    with running_backend("memory", tmp_path) as backend:
+        with running_peers(backend, tmp_path, sampling_rate=1e-9):
+            trace_id = submit(tmp_path, "trap.wasm", fails=True)
+        trace = complete_trace(backend, trace_id)
+
+    services = {each["serviceName"] for each in trace["processes"].values()}
+    assert services == set(CAPABILITIES)
 
 
 def test_jaeger_shows_one_tree_if_the_executor_is_killed(tmp_path):

@@ -244,7 +244,7 @@ def _with_sealed(sealed: TraceCarrier) -> Context | None:
     if received.is_valid and received.trace_id != current.trace_id:
         return None
     context = sealed.extract()
-    if not received.is_valid:
+    if not received.is_valid or received.trace_state == current.trace_state:
         return trace.set_span_in_context(trace.get_current_span(), context)
     parent = SpanContext(
         current.trace_id,

@@ -400,6 +400,7 @@ async def open_layers(
 def _tracers(spans: SpanReturns) -> tuple[P2PTracer, PaymentTracer, NodeTracer]:
     p2p, node = P2PTracer(spans.provider, spans), NodeTracer(spans.provider)
     p2p.name_of = node.name_of = spans.peer_names.name_of
+    node.keep_task = spans.keep
     return p2p, PaymentTracer(spans.provider), node
 
 

@@ -1,5 +1,6 @@
 """The sampler of a node, with its rules for background work and for essential spans."""
 
+import os
 from typing import Final, final
 
 from typing_extensions import override
@@ -19,6 +20,9 @@ from zerostate.telemetry.sampling import (
     parent_based,
     usable_sampler,
 )
+from zerostate.telemetry.sampling.by_outcome import ByOutcome
+from zerostate.telemetry.sampling.settings import samples_by_outcome
+from zerostate.telemetry.variables import Settings
 
 BACKGROUND_NAMES: Final = (spans.GUILD_HEARTBEAT.name,)
 """Names of root spans that always count as background work.
@@ -41,6 +45,8 @@ ALWAYS_SAMPLED_NAMES: Final = (
 def node_sampler(sampling_rate: float | None, background_rate: float) -> Sampler:
     """Build the node's sampler, which is parent-based unless the environment overrides it.
 
+    At a rate between 0 and 1, it also keeps failed and slow work.
+
     Args:
         sampling_rate: Rate for root spans; None defers to OTEL_TRACES_SAMPLER.
         background_rate: Upper limit on the rate for background traces.
@@ -51,9 +57,13 @@ def node_sampler(sampling_rate: float | None, background_rate: float) -> Sampler
     configured = (
         parent_based(sampling_rate) if sampling_rate is not None else usable_sampler()
     )
+    head: Sampler
     if isinstance(configured, ParentBased):
-        return ParentBased(_roots(configured.root, background_rate))
-    return _roots(configured, background_rate)
+        head = ParentBased(_roots(configured.root, background_rate))
+    else:
+        head = _roots(configured, background_rate)
+    is_by_outcome = samples_by_outcome(configured, Settings(os.environ))
+    return ByOutcome(head) if is_by_outcome else head
 
 
 def _roots(others: Sampler, background_rate: float) -> Rules:

@@ -24,11 +24,13 @@ from zerostate.execution.manifest import PriceTerms
 from zerostate.execution.tracing import record_live_stderr, record_receipt
 from zerostate.ids import PeerId, TaskId
 from zerostate.node import messages_pb2 as pb
+from zerostate.node.spans.verdicts import work_of
 from zerostate.node.submission import JobPart
 from zerostate.p2p import Message
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry import LayerTracer, TraceCarrier
+from zerostate.telemetry.recorder import RecordedSpan
 from zerostate.telemetry.running_spans.running import announce_span
 from zerostate.telemetry.spans import error_type
 from zerostate.telemetry.suppression import suppress_tracing
@@ -61,6 +63,8 @@ class NodeTracer(LayerTracer):
         super().__init__("node", provider)
         self.name_of: Callable[[PeerId], str | None] = lambda _peer_id: None
         """Returns a peer's name, if it is known."""
+        self.keep_task: Callable[[str], None] = lambda _task_id: None
+        """Exports a running or recent task that is sampled by outcome, even if it succeeds."""
 
     def _peer(self, peer_id: PeerId) -> dict[str, str]:
         attributes: dict[str, str] = {attr.PEER_ID: peer_id}
@@ -68,20 +72,29 @@ class NodeTracer(LayerTracer):
             attributes[attr.PEER_NAME] = name
         return attributes
 
+    @contextmanager
     def trace_task(
         self,
         task_id: TaskId,
         *,
         within: TraceCarrier | None = None,
         part: JobPart | None = None,
-    ) -> AbstractContextManager[Span]:
+    ) -> Iterator[Span]:
         """Start the root span of a task, from guild formation to payment.
 
         `within` is the span of its job or caller or, after a restart, its original span.
         """
         context = Context() if within is None else within.extract()
         attributes = {attr.TASK_ID: task_id, **_job_attributes(part)}
-        return self.span(spans.TASK_RUN, attributes, context=context)
+        work = None
+        try:
+            with self.span(spans.TASK_RUN, attributes, context=context) as span:
+                work = work_of(span)
+                yield span
+        finally:
+            # The task's report must know whether there is a trace to link to.
+            if work is not None:
+                work.verdicts.review(work)
 
     @contextmanager
     def trace_job(
@@ -144,6 +157,7 @@ class NodeTracer(LayerTracer):
             self.trace_task(task_id, within=within) as root,
             self.trace_result(task_id, executor=executor),
         ):
+            self.keep_task(task_id)
             yield TaskSpanRecorder(root)
 
     def trace_rerun(self, task_id: TaskId) -> AbstractContextManager[Span]:
@@ -272,12 +286,16 @@ class TaskSpanRecorder:
 
     @property
     def is_recorded(self) -> bool:
+        """Whether the task is already known to be exported."""
+        if isinstance(self._span, RecordedSpan):
+            return self._span.is_kept()
         return self._span.get_span_context().trace_flags.sampled
 
     @property
     def span_id(self) -> int:
         """The id of the root span, or 0 if it is not recorded."""
-        is_recorded = self.is_recorded and self._span.is_recording()
+        may_be_kept = self.is_recorded or work_of(self._span) is not None
+        is_recorded = may_be_kept and self._span.is_recording()
         return self._span.get_span_context().span_id if is_recorded else 0
 
     def as_parent(self) -> AbstractContextManager[None]:

@@ -16,6 +16,8 @@ class ExchangeFields(TypedDict, total=False):
 
     wants_spans: str
     shares_spans: bool
+    is_undecided: bool
+    shared_task: str
 
 
 class SpanExchange:

@@ -96,6 +96,12 @@ class Message:
     shares_spans: bool = False
     """Whether the author returns the span in `carrier` to the requester of its task."""
 
+    is_undecided: bool = False
+    """Whether the outcome of its work decides on the export of the span in `carrier`."""
+
+    shared_task: str = ""
+    """The undecided task that caused the span in `carrier`, because tasks may share a trace."""
+
 
 @dataclass(frozen=True, slots=True)
 class Published:

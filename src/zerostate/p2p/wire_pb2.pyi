@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Message(_message.Message):
-    __slots__ = ("id", "type", "to", "topic", "sent_unix_ns", "expires_unix_ns", "headers", "body", "in_reply_to", "sequence", "error_code", "error_message", "keep_reply", "cancels", "wants_spans", "shares_spans")
+    __slots__ = ("id", "type", "to", "topic", "sent_unix_ns", "expires_unix_ns", "headers", "body", "in_reply_to", "sequence", "error_code", "error_message", "keep_reply", "cancels", "wants_spans", "shares_spans", "is_undecided", "shared_task")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -32,6 +32,8 @@ class Message(_message.Message):
     CANCELS_FIELD_NUMBER: _ClassVar[int]
     WANTS_SPANS_FIELD_NUMBER: _ClassVar[int]
     SHARES_SPANS_FIELD_NUMBER: _ClassVar[int]
+    IS_UNDECIDED_FIELD_NUMBER: _ClassVar[int]
+    SHARED_TASK_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     type: str
     to: str
@@ -48,4 +50,6 @@ class Message(_message.Message):
     cancels: bytes
     wants_spans: str
     shares_spans: bool
-    def __init__(self, id: _Optional[bytes] = ..., type: _Optional[str] = ..., to: _Optional[str] = ..., topic: _Optional[str] = ..., sent_unix_ns: _Optional[int] = ..., expires_unix_ns: _Optional[int] = ..., headers: _Optional[_Mapping[str, str]] = ..., body: _Optional[bytes] = ..., in_reply_to: _Optional[bytes] = ..., sequence: _Optional[int] = ..., error_code: _Optional[str] = ..., error_message: _Optional[str] = ..., keep_reply: bool = ..., cancels: _Optional[bytes] = ..., wants_spans: _Optional[str] = ..., shares_spans: bool = ..., **kwargs) -> None: ...
+    is_undecided: bool
+    shared_task: str
+    def __init__(self, id: _Optional[bytes] = ..., type: _Optional[str] = ..., to: _Optional[str] = ..., topic: _Optional[str] = ..., sent_unix_ns: _Optional[int] = ..., expires_unix_ns: _Optional[int] = ..., headers: _Optional[_Mapping[str, str]] = ..., body: _Optional[bytes] = ..., in_reply_to: _Optional[bytes] = ..., sequence: _Optional[int] = ..., error_code: _Optional[str] = ..., error_message: _Optional[str] = ..., keep_reply: bool = ..., cancels: _Optional[bytes] = ..., wants_spans: _Optional[str] = ..., shares_spans: bool = ..., is_undecided: bool = ..., shared_task: _Optional[str] = ..., **kwargs) -> None: ...

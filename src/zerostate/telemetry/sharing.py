@@ -6,8 +6,9 @@ The recorder's hot path is not involved: programs that exchange no spans pay not
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from copy import copy
-from typing import Any, Final, NamedTuple, cast, final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, final
 
+from opentelemetry.context import Context
 from opentelemetry.trace import (
     NonRecordingSpan,
     Span,
@@ -19,28 +20,72 @@ from opentelemetry.trace import (
     get_current_span,
     set_span_in_context,
 )
-from opentelemetry.util.types import AnyValue
+from opentelemetry.util.types import AnyValue, Attributes
 from typing_extensions import override
 
 from zerostate.semconv.attributes import STDERR
 from zerostate.semconv.sensitivity import SENSITIVITY
 from zerostate.telemetry.export.batch import Encoded
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
-from zerostate.telemetry.recorder.bits import SAMPLED
+from zerostate.telemetry.recorder.bits import DEFERRED, SAMPLED
 from zerostate.telemetry.recorder.current import CurrentSpan
 from zerostate.telemetry.recorder.encode import SpanEncoder
 from zerostate.telemetry.recorder.origin import Origin
+from zerostate.telemetry.recorder.tracer import RecorderTracer
 from zerostate.telemetry.recorder.wire import delimited, text_bytes
+from zerostate.telemetry.sampling import ComposableSampler, Query, Sampler
+from zerostate.telemetry.sampling.by_outcome import ByOutcome
+from zerostate.telemetry.sampling.otel_state import otel_state
 from zerostate.telemetry.sanitising import SanitiseConfig, build_sanitiser
+
+if TYPE_CHECKING:
+    from zerostate.telemetry.recorder.deferred.local_trace import LocalTraceSource
 
 _SHARED_RESOURCE_KEYS: Final = ("service.name", "service.version")
 
 BlockWrapper = Callable[[AbstractContextManager[Span]], AbstractContextManager[Span]]
 
+_HANDLER_KINDS: Final = (SpanKind.SERVER, SpanKind.CONSUMER)
+
+
+class ParentContext(NamedTuple):
+    """The context of a span's parent. The ids are 0 if there is none."""
+
+    trace_id: int
+    span_id: int
+    is_sampled: bool
+    is_weighted: bool
+    """Whether it stands for several spans, so that a failure changes its weight."""
+
+
+class NewSpan(NamedTuple):
+    """A span that is about to start."""
+
+    name: str
+    parent: Span
+    is_handler: bool
+    attributes: Attributes
+
+    def under_current_span(self) -> "NewSpan":
+        return self._replace(parent=get_current_span())
+
+    def parent_context(self) -> ParentContext:
+        context = self.parent.get_span_context()
+        return ParentContext(
+            context.trace_id,
+            context.span_id,
+            context.trace_flags.sampled,
+            is_weighted=bool(otel_state(context.trace_state).threshold),
+        )
+
+
+SourceOf = Callable[[NewSpan], "LocalTraceSource | None"]
+"""Returns the source of a span's local trace. With None, only the sampler decides."""
+
 
 @final
 class ObservedProvider(TracerProvider):
-    """Provider that passes each sampled span to `on_start`, live and unredacted.
+    """Provider that passes each span that may be exported to `on_start`, live and unredacted.
 
     A span processor would cost more than the span itself, because it receives a copy.
 
@@ -49,37 +94,60 @@ class ObservedProvider(TracerProvider):
     """
 
     def __init__(
-        self, provider: TracerProvider, on_start: Callable[[RecordedSpan], None]
+        self,
+        provider: RecorderProvider,
+        on_start: Callable[[RecordedSpan], None],
+        source_of: SourceOf,
     ) -> None:
+        self._source_of = source_of
         self._provider = provider
         self._on_start = on_start
         self.wrappers: Final[dict[str, BlockWrapper]] = {}
 
     @override
     def get_tracer(self, *args: Any, **kwargs: Any) -> Tracer:
-        return _ObservedTracer(
-            self._provider.get_tracer(*args, **kwargs), self._on_start
-        )
+        tracer = self._provider.get_tracer(*args, **kwargs)
+        return _ObservedTracer(tracer, self._on_start, self._source_of)
 
 
 @final
 class _ObservedTracer(Tracer):
     def __init__(
-        self, tracer: Tracer, on_start: Callable[[RecordedSpan], None]
+        self,
+        tracer: RecorderTracer,
+        on_start: Callable[[RecordedSpan], None],
+        source_of: SourceOf,
     ) -> None:
+        self._source_of = source_of
         self._tracer = tracer
         self._on_start = on_start
 
     @override
-    def start_span(self, *args: Any, **kwargs: Any) -> Span:
-        span = self._tracer.start_span(*args, **kwargs)
-        if type(span) is RecordedSpan and span.bits & SAMPLED:
+    def start_span(
+        self,
+        name: str,
+        context: Context | None = None,
+        kind: SpanKind = SpanKind.INTERNAL,
+        attributes: Attributes = None,
+        *args: Any,
+        **kwargs: Any,
+    ) -> Span:
+        tracer = self._tracer
+        parent = get_current_span(context)
+        source = self._source_of(
+            NewSpan(name, parent, kind in _HANDLER_KINDS, attributes)
+        )
+        if source is not tracer.local_traces:
+            scope = tracer.origin.scope
+            tracer = RecorderTracer(tracer.core, scope, tracer.verdicts, source)
+        span = tracer.start_span(name, context, kind, attributes, *args, **kwargs)
+        if type(span) is RecordedSpan and span.bits & (SAMPLED | DEFERRED):
             self._on_start(span)
         return span
 
     @override
     def start_as_current_span(self, *args: Any, **kwargs: Any) -> CurrentSpan:  # type: ignore[override]  # as in `RecorderTracer`
-        block = cast("CurrentSpan", self._tracer.start_as_current_span(*args, **kwargs))
+        block = self._tracer.start_as_current_span(*args, **kwargs)
         block.tracer = self
         return block
 
@@ -90,7 +158,7 @@ def current_span_id() -> int:
 
 def is_handler(span: RecordedSpan) -> bool:
     """Return whether `span` handles a message from another process."""
-    return span.kind is SpanKind.SERVER or span.kind is SpanKind.CONSUMER
+    return span.kind in _HANDLER_KINDS
 
 
 @final
@@ -146,6 +214,15 @@ class ForwardedSpan(NamedTuple):
     scope: str
     span: bytes
     """A serialised OTLP ``Span``."""
+
+
+def is_turned_off(sampler: Sampler, name: str, attributes: Attributes) -> bool:
+    """Return whether `sampler` gives such a root span no chance of being sampled."""
+    head = sampler.head if isinstance(sampler, ByOutcome) else sampler
+    if not isinstance(head, ComposableSampler):
+        return False
+    query = Query(None, 1, name, SpanKind.INTERNAL, attributes, ())
+    return head.intent(query).threshold is None
 
 
 def exports(provider: RecorderProvider) -> bool:

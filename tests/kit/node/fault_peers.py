@@ -137,7 +137,7 @@ def use_virtual_time(monkeypatch):
 class Process:
     """One run of a peer. It is also the span sink, whose buffer a kill discards."""
 
-    def __init__(self, peer):
+    def __init__(self, peer, sampling_rate=1.0):
         self.scope, self.has_died = trio.CancelScope(), trio.Event()
         self.layers = self.methods = self.nursery = None
         self._exported, self._buffer = peer.exported, []
@@ -146,7 +146,7 @@ class Process:
                 "service.name": peer.name,
                 **peer_resource(peer.identity.peer_id),
             },
-            sampler=node_sampler(1.0, 0.0),
+            sampler=node_sampler(sampling_rate, 0.0),
             sink=None if peer.exported is None else self,
             ledger=SpanLedger(),
             limits=SpanLimits(),

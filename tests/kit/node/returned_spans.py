@@ -6,6 +6,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from kit.node.task_world import IDENTITIES, ROLES, World
 from zerostate.node.app import open_layers
+from zerostate.node.sampling import node_sampler
 from zerostate.telemetry.export import SpanLedger
 from zerostate.telemetry.export.otlp_json import document
 from zerostate.telemetry.recorder import RecorderProvider
@@ -19,14 +20,14 @@ from zerostate.verification.traces import parse_trace
 class Exporter:
     """A provider, and the spans that it would export."""
 
-    def __init__(self, service, *, exports=True, **resource):
+    def __init__(self, service, *, exports=True, sampler=None, **resource):
         self.resource = {"service.name": service, **resource}
         self.queue = []
         self.put = self.queue.append
         self.ledger = SpanLedger()
         self.provider = RecorderProvider(
             resource=self.resource,
-            sampler=parent_based(1.0),
+            sampler=sampler or parent_based(1.0),
             sink=self if exports else None,
             ledger=self.ledger,
             limits=SpanLimits(),
@@ -71,10 +72,13 @@ class SeparateWorld(World):
 @asynccontextmanager
 async def open_separate_world(directory, backend=None, **settings):
     world = SeparateWorld(directory, settings)
-    world.recorders = {
-        name: Exporter(name, **{"peer.id": IDENTITIES[name].peer_id, "host.name": name})
-        for name in ROLES
-    }
+    for name in ROLES:
+        rate = settings.get(name, {}).get("sampling_rate")
+        world.recorders[name] = Exporter(
+            name,
+            sampler=None if rate is None else node_sampler(rate, 0.0),
+            **{"peer.id": IDENTITIES[name].peer_id, "host.name": name},
+        )
     async with AsyncExitStack() as stack:
         for name, identity in IDENTITIES.items():
             provider = world.recorders[name].provider

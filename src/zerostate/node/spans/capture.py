@@ -14,6 +14,8 @@ from zerostate.node.spans import messages_pb2 as pb
 from zerostate.node.spans.holds import Holds
 from zerostate.node.spans.own_export import OwnExport
 from zerostate.node.spans.validation import TRANSFER_PREFIX
+from zerostate.node.spans.verdicts import work_of
+from zerostate.p2p import Message
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
 from zerostate.telemetry.recorder import RecordedSpan
@@ -59,6 +61,9 @@ class Capture:
     export: OwnExport | None = None
     """None if this peer has no backend."""
 
+    is_undecided: bool = False
+    """Whether the requester decides by the task's outcome, and so must export the spans."""
+
     shared: list[tuple[RecordedSpan, int]] = field(default_factory=list)
     """Each span with the id of its nearest shared ancestor, parents first."""
 
@@ -96,6 +101,7 @@ class Captures:
         self, sharing: Sharing, encoder: SharedSpanEncoder, counts: Counter[str]
     ) -> None:
         self._sharing = sharing
+        self.shares: Final = sharing != "none"
         self._encoder = encoder
         self._counts = counts
         self.is_closed = False
@@ -110,17 +116,19 @@ class Captures:
         """Return the requesters that have open or unsent spans."""
         return {requester for requester, _ in self._active}
 
-    def start(self, requester: PeerId, task_id: str, handler: RecordedSpan) -> None:
+    def start(self, message: Message, handler: RecordedSpan) -> None:
         """Capture `handler`, the span that handles a message, and its descendants."""
-        if self._sharing == "none":
+        if not self.shares:
             return
-        key = (requester, task_id)
+        requester = message.author
+        key = (requester, message.wants_spans)
         if key not in self._active:
             if len(self._active) >= MAX_CAPTURES:
                 self._counts["spans.omitted"] += 1
                 return
             self._active[key] = self._idle.pop(key, Capture(*key))
         capture = self._active[key]
+        capture.is_undecided |= message.is_undecided
         if capture.export is None and not self.is_closed:
             capture.export = self.export_for(requester)
         self._add(capture, handler, handler.parent_id)
@@ -153,6 +161,11 @@ class Captures:
             and tracked[1] == span.span_id
             and to in (None, tracked[0].requester)
         )
+
+    def undecided_task(self, span_id: int) -> str:
+        """Return the id of a captured span's task, if its requester decides by outcome."""
+        tracked = self._tracked.get(span_id)
+        return tracked[0].task_id if tracked and tracked[0].is_undecided else ""
 
     def promise(self, span: RecordedSpan) -> None:
         """Record that a shared span's id is sent to its requester in a message."""
@@ -188,7 +201,10 @@ class Captures:
         for capture in self._active.values():
             if capture.requester == requester:
                 capture.is_requested = True
-                capture.stranded.update(span.span_id for span, _ in capture.shared)
+                for span, _ in capture.shared:
+                    capture.stranded.add(span.span_id)
+                    if span.end_time is None and (work := work_of(span)):
+                        work.verdicts.interrupt(work)
 
     def close(self) -> None:
         """Report the open spans as cancelled, which they are once the connections close."""
@@ -238,13 +254,15 @@ class Captures:
             self.omit(capture, len(finished))
             finished, encoded = [], b""
         capture.sent_bytes += len(encoded)
+        is_shared = capture.export is not None and capture.export.is_shared
         report = pb.TaskSpans(
             task_id=capture.task_id,
             receipt_sha256=capture.receipt_sha256,
             omitted=capture.omitted,
             finished=encoded,
             running=running,
-            is_exported=capture.export is not None and capture.export.is_shared,
+            is_exported=is_shared and not capture.is_undecided,
+            is_offered=is_shared and capture.is_undecided,
             asks_first=True,
         )
         return report, len(finished)
@@ -259,8 +277,10 @@ class Captures:
                 continue
             del self._tracked[span.span_id]
             # A span may be discarded when it ends, like those of a lost join race.
-            if span.bits & SAMPLED:
+            if not span.bits & DISCARDED:
                 finished.append((span, parent_id))
+                if capture.is_undecided:
+                    self.holds.on_reported_end(capture.requester, span.span_id)
             else:
                 self.holds.release(capture.requester, (span.span_id,))
                 # Otherwise the requester would eventually complete it.

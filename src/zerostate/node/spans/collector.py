@@ -22,17 +22,17 @@ from zerostate.node.spans.clocks import clock_offset_ns
 from zerostate.node.spans.lost_spans import LostSpans, unfinished
 from zerostate.node.spans.program_logs import export_program_logs
 from zerostate.node.spans.tasks import CollectedTask, CollectedTasks, Reporter
-from zerostate.node.spans.validation import ReturnedSpan, accept
+from zerostate.node.spans.validation import STATUS_ERROR, ReturnedSpan, accept
 from zerostate.p2p import Message, PeerNode
 from zerostate.p2p.types import TASK_SPANS
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry.recorder import RecorderProvider
+from zerostate.telemetry.recorder.deferred.reasons import Reason
 from zerostate.telemetry.running_spans.running import forward_heartbeat
 from zerostate.telemetry.sharing import (
     ForwardedSpan,
     encode_forwarded,
     exported_host_name,
-    forward_spans,
 )
 from zerostate.trace_analysis.labels.peer_names import distinct_name
 from zerostate.units import NS_PER_S
@@ -91,7 +91,7 @@ class Collector:
         self.names: MutableMapping[PeerId, str] = {}
         self._outdated: FIFOCache[PeerId, None] = FIFOCache(MAX_PEERS)
         self.comparisons: BackendComparisons | None = None
-        self.lost: Final = LostSpans(self._resource_of, counts)
+        self.lost: Final = LostSpans(provider, self._resource_of, counts)
 
     async def on_message(self, message: Message) -> bytes:
         """Handle a ``task_spans`` request. Invalid spans are counted, not reported back."""
@@ -146,7 +146,7 @@ class Collector:
         while True:
             await lost.has_work.wait()
             await trio.sleep(LOSS_POLL_S)
-            forward_spans(self._provider, lost.complete_lost(self._peers.connected()))
+            lost.complete_lost(self._peers.connected())
             if lost.is_empty:
                 lost.has_work = trio.Event()
 
@@ -168,28 +168,40 @@ class Collector:
         if reporter.offset_ns:
             for returned in accepted.spans:
                 returned.shift(-reporter.offset_ns)
-        export_program_logs(author, reporter, (r.span for r in accepted.spans))
+        spans = [returned.span for returned in accepted.spans]
+        if any(span.status.code == STATUS_ERROR for span in spans):
+            task.note(Reason.ERROR)
+        export_program_logs(author, reporter, spans, task.when_kept)
         resource = self._resource(author, accepted.resource, reporter, report.omitted)
         lost = self.lost
         new = [r for r in accepted.spans if not lost.is_taken(author, r.span.span_id)]
         finished = [returned for returned in new if returned.is_finished]
-        reporter.is_exported = report.is_exported
+        reporter.is_exported, reporter.is_offered = (
+            report.is_exported,
+            report.is_offered,
+        )
         if not report.is_exported:
-            forward_spans(self._provider, _forwarded(resource, finished))
+            task.forward(self._provider, _forwarded(resource, finished))
             for returned in finished if report.is_offered else ():
                 lost.take(author, returned.span.span_id)
         self._counts["spans.accepted"] += len(finished)
         running = [returned for returned in new if not returned.is_finished]
         reporter.running = [returned.span for returned in running]
         reporter.snapshot = _forwarded(resource, running)
-        lost.on_report(task, author, (r.span.span_id for r in accepted.spans))
-        if _is_heartbeat_due(reporter):
-            if finished or reporter.heartbeat_s is None:
-                # Start an export without waiting, or the running spans would lack their
-                # finished ancestors and siblings until the next batch.
-                self._provider.force_flush(0)
-            reporter.heartbeat_s = trio.current_time()
-            forward_heartbeat(self._provider, encode_forwarded(reporter.snapshot))
+        lost.on_report(task, author, (span.span_id for span in spans))
+        if task.root.is_kept() and _is_heartbeat_due(reporter):
+            self._send_heartbeat(task, reporter, has_finished=bool(finished))
+
+    def _send_heartbeat(
+        self, task: CollectedTask, reporter: Reporter, *, has_finished: bool
+    ) -> None:
+        if has_finished or reporter.heartbeat_s is None:
+            # Start an export without waiting, or the running spans would lack their
+            # finished ancestors and siblings until the next batch.
+            self._provider.force_flush(0)
+        reporter.heartbeat_s = trio.current_time()
+        snapshot = map(task.weighted, reporter.snapshot)
+        forward_heartbeat(self._provider, encode_forwarded(snapshot))
 
     async def close(self, timeout_s: float) -> None:
         """Request the peers' latest spans, and export those that are still open.
@@ -202,15 +214,13 @@ class Collector:
             async with trio.open_nursery() as nursery:
                 for peer_id in sharers & connected:
                     nursery.start_soon(self._request_report, peer_id)
-        forward_spans(self._provider, self.lost.complete_disconnected(connected))
-        snapshots = (
-            unfinished(span)
-            for task in self._tasks
-            for peer_id in connected & task.reporters.keys()
-            if not task.reporters[peer_id].is_exported
-            for span in task.reporters[peer_id].snapshot
-        )
-        forward_spans(self._provider, snapshots)
+        self.lost.complete_disconnected(connected)
+        for task in self._tasks:
+            for peer_id in connected & task.reporters.keys():
+                reporter = task.reporters[peer_id]
+                # A member that shares the backend exports these spans when they end.
+                if not (reporter.is_exported or (reporter.is_offered and task.work)):
+                    task.forward(self._provider, map(unfinished, reporter.snapshot))
 
     async def _request_report(self, peer_id: PeerId) -> None:
         with suppress(P2PError):

@@ -35,7 +35,8 @@ class Hold:
     finish: Callable[[bool], None] | None = None
     """Set when the span ends, and called with `is_taken` on release."""
 
-    ended_s: float = 0.0
+    ended_s: float | None = None
+    """Set when the span ends, or is reported as ended while it awaits a verdict."""
 
 
 @final
@@ -60,10 +61,17 @@ class Holds:
         if (hold := self._holds.get(requester, {}).get(span_id)) is not None:
             hold.is_promised = True
 
+    def on_reported_end(self, requester: PeerId, span_id: int) -> None:
+        hold = self._holds.get(requester, {}).get(span_id)
+        if hold is not None and hold.ended_s is None:
+            hold.ended_s = trio.current_time()
+
     def claimable(self, requester: PeerId, *, with_open: bool) -> list[int]:
         """Return the ids to ask the requester about in one message."""
         holds = self._holds.get(requester, {}).items()
-        due = (span_id for span_id, hold in holds if with_open or hold.finish)
+        due = (
+            span_id for span_id, hold in holds if with_open or hold.ended_s is not None
+        )
         return list(islice(due, limits.MAX_CLAIMS))
 
     def release(
@@ -89,6 +97,7 @@ class Holds:
         due = [
             span_id
             for span_id, hold in self._holds.get(requester, {}).items()
-            if hold.finish and (not hold.is_promised or hold.ended_s < oldest_s)
+            if hold.ended_s is not None
+            and (not hold.is_promised or hold.ended_s < oldest_s)
         ]
         self.release(requester, due)

@@ -14,8 +14,10 @@ from contextlib import (
     contextmanager,
     suppress,
 )
+from functools import partial
+from itertools import chain
 from pathlib import Path
-from typing import Final, TypeVar, final
+from typing import Final, NamedTuple, TypeVar, final
 from zlib import crc32
 
 import trio
@@ -23,6 +25,8 @@ import trio
 from zerostate._base.platform.files import PRIVATE_MODE
 from zerostate.errors import TaskInterruptedError
 from zerostate.node.spans import messages_pb2 as pb
+from zerostate.node.spans.validation import STATUS_ERROR
+from zerostate.node.spans.verdicts import HeldWork, work_of
 from zerostate.p2p.background import open_background, start_clean
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
@@ -62,12 +66,22 @@ SHUTDOWN_TIMEOUT_MS: Final = 300
 REPLAY_BATCH: Final = 512
 """Spans replayed between two flushes; a quarter of the default export queue."""
 
-_MAGIC: Final = b"zerostate span journal 1\n"
+_MAGIC: Final = b"zerostate span journal 2\n"
 
-_HEADER: Final = struct.Struct("<II?")
-"""Size and CRC-32 of an OTLP request with one span, and whether that span is open."""
+_READABLE: Final = (b"zerostate span journal 1\n", _MAGIC)
+"""Version 1 has no undecided spans."""
 
-_STATUS_ERROR: Final = 2
+_HEADER: Final = struct.Struct("<IIB")
+"""Size and CRC-32 of an OTLP request with one span, and the flags of that span."""
+
+_OPEN: Final = 1
+_UNDECIDED: Final = 2
+"""The span's task awaited its verdict, so the span has the sampler's decision."""
+
+_UNSAMPLED: Final = 4
+
+_CERTAIN_STATE: Final = "ot=th:0"
+"""The tracestate of a task that a crash has interrupted, which is always kept."""
 
 _Span = TypeVar("_Span")
 
@@ -88,6 +102,7 @@ class SpanJournal:
         self._encoder: Final = export_encoder(provider)
         self._open: Final[dict[int, bytes]] = {}
         self._finished: Final[list[bytes]] = []
+        self._undecided: Final[dict[HeldWork, list[bytes]]] = {}
         self._descriptor: int | None = None
         self._has_warned = False
 
@@ -97,24 +112,38 @@ class SpanJournal:
         recorded: RecordedSpan | None = None
         try:
             with block as span:
-                if isinstance(span, RecordedSpan) and span.bits & SAMPLED:
+                if isinstance(span, RecordedSpan) and (span.is_kept() or work_of(span)):
                     recorded = span
                     if span.name in _ANCESTOR_NAMES:
-                        started = copy_open_span(span, span.start_time)
-                        self._open[span.span_id] = self._append(started, is_open=True)
+                        self._on_start(span)
                 yield span
         finally:
             if recorded is not None:
-                self._open.pop(recorded.span_id, None)
-                self._finished.append(self._append(recorded, is_open=False))
+                self._on_end(recorded)
+
+    def _on_start(self, span: RecordedSpan) -> None:
+        started = copy_open_span(span, span.start_time)
+        self._open[span.span_id] = self._append(started, _OPEN | _flags_of(span))
+
+    def _on_end(self, span: RecordedSpan) -> None:
+        self._open.pop(span.span_id, None)
+        if (work := work_of(span)) is None:
+            self._finished.append(self._append(span))
+            return
+        if not (work.local.verdict and work.local.verdict.is_kept):
+            record = self._append(span, _flags_of(span))
+            self._undecided.setdefault(work, []).append(record)
+        work.when_kept(partial(self._on_keep, work, span))
+
+    def _on_keep(self, work: HeldWork, span: RecordedSpan) -> None:
+        self._undecided.pop(work, None)
+        self._finished.append(self._append(work.local.as_exported(span)))
 
     @asynccontextmanager
     async def serve(self, interval_s: float) -> AsyncIterator[None]:
         """Export the previous process's spans, and truncate the journal periodically."""
         recovered = _read(self._path)
-        self._finished[:0] = (
-            _record(data.SerializeToString(), is_open=False) for data in recovered
-        )
+        self._finished[:0] = (_record(data.SerializeToString()) for data in recovered)
         self._rewrite()
         replayed = trio.Event()
 
@@ -150,7 +179,15 @@ class SpanJournal:
         if count and not await self._flush():
             is_full = sum(map(len, self._finished)) > MAX_UNEXPORTED_BYTES
             count = len(self._finished) // 2 if is_full else 0
-        if count:
+        # A crash no longer affects these tasks. A late reason records their spans again.
+        ended = [
+            work
+            for work in self._undecided
+            if not (work.local.open_count or work.local.is_sampled)
+        ]
+        for work in ended:
+            del self._undecided[work]
+        if count or ended:
             del self._finished[:count]
             self._rewrite()
         elif self._open:
@@ -165,9 +202,9 @@ class SpanJournal:
             abandon_on_cancel=True,  # type: ignore[call-arg]  # missing from the stubs
         )
 
-    def _append(self, span: RecordedSpan, *, is_open: bool) -> bytes:
+    def _append(self, span: RecordedSpan, flags: int = 0) -> bytes:
         payload = self._encoder.encode([span]).payload
-        record = _record(payload, is_open=is_open) if payload else b""
+        record = _record(payload, flags) if payload else b""
         if self._descriptor is not None:
             with self._logging_errors():
                 os.write(self._descriptor, record)
@@ -179,7 +216,8 @@ class SpanJournal:
         self._close()
         with self._logging_errors():
             self._descriptor = os.open(draft, flags, PRIVATE_MODE)
-            records = (_MAGIC, *self._finished, *self._open.values())
+            undecided = chain.from_iterable(self._undecided.values())
+            records = (_MAGIC, *self._finished, *undecided, *self._open.values())
             os.write(self._descriptor, b"".join(records))
             draft.replace(self._path)
 
@@ -200,37 +238,61 @@ class SpanJournal:
                 )
 
 
-def _record(payload: bytes, *, is_open: bool) -> bytes:
-    return _HEADER.pack(len(payload), crc32(payload), is_open) + payload
+def _flags_of(span: RecordedSpan) -> int:
+    if work_of(span) is None:
+        return 0
+    return _UNDECIDED if span.bits & SAMPLED else _UNDECIDED | _UNSAMPLED
+
+
+def _record(payload: bytes, flags: int = 0) -> bytes:
+    return _HEADER.pack(len(payload), crc32(payload), flags) + payload
 
 
 def _read(path: Path) -> list[pb.TracesData]:
-    """Return the last record of each span, up to the first damaged record."""
+    """Return the spans to export: the last record of each, unless its task was dropped."""
     try:
         data, stopped_ns = path.read_bytes(), path.stat().st_mtime_ns
     except OSError:
         return []
-    latest: dict[bytes, pb.TracesData] = {}
-    offset = len(_MAGIC) if data.startswith(_MAGIC) else len(data)
+    latest = {record.span.span_id: record for record in _records(data)}.values()
+    interrupted = {record.span.trace_id for record in latest if record.flags & _OPEN}
+    recovered = []
+    for request, span, flags in latest:
+        if flags & _OPEN:
+            _interrupt(span, stopped_ns)
+        if flags & _UNDECIDED and span.trace_id in interrupted:
+            span.trace_state = _CERTAIN_STATE
+        elif flags & _UNSAMPLED:
+            continue
+        if flags:
+            request.resource_spans[0].scope_spans[0].spans[0] = span.SerializeToString()
+        recovered.append(request)
+    return recovered
+
+
+class _Record(NamedTuple):
+    request: pb.TracesData
+    span: pb.Span
+    flags: int
+
+
+def _records(data: bytes) -> Iterator[_Record]:
+    """Yield the records up to the first damaged one."""
+    offset = len(_MAGIC) if data.startswith(_READABLE) else len(data)
     while offset + _HEADER.size <= len(data):
-        size_bytes, checksum, is_open = _HEADER.unpack_from(data, offset)
+        size_bytes, checksum, flags = _HEADER.unpack_from(data, offset)
         offset += _HEADER.size + size_bytes
         payload = data[offset - size_bytes : offset]
         if not payload or crc32(payload) != checksum:
-            break
+            return
         request = pb.TracesData.FromString(payload)
-        encoded = request.resource_spans[0].scope_spans[0].spans
-        span = pb.Span.FromString(encoded[0])
-        if is_open:
-            _interrupt(span, stopped_ns)
-            encoded[0] = span.SerializeToString()
-        latest[span.span_id] = request
-    return list(latest.values())
+        encoded = request.resource_spans[0].scope_spans[0].spans[0]
+        yield _Record(request, pb.Span.FromString(encoded), flags)
 
 
 def _interrupt(span: pb.Span, stopped_ns: int) -> None:
     span.end_time_unix_nano = max(span.start_time_unix_nano, stopped_ns)
-    span.status.code, span.status.message = _STATUS_ERROR, "the node was killed"
+    span.status.code, span.status.message = STATUS_ERROR, "the node was killed"
     error_type = span.attributes.add(key=attr.ERROR_TYPE)
     error_type.value.string_value = TaskInterruptedError.code
 

@@ -25,5 +25,8 @@ HEARTBEAT_INTERVAL_S: Final = 2.0
 MIN_RUNNING_S: Final = 1.0
 """Age from which open spans are reported as running. Most tasks finish sooner."""
 
+LINGER_S: Final = 60
+"""Time after the end of a task during which its spans are still accepted."""
+
 MAX_REPORTERS: Final = 64
 """Maximum number of peers that return spans for one task. Peer ids are free to create."""

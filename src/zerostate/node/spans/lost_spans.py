@@ -16,8 +16,8 @@ from zerostate.node.spans import messages_pb2 as pb
 from zerostate.node.spans.tasks import CollectedTask, Reporter
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
-from zerostate.telemetry.recorder import RecordedSpan
-from zerostate.telemetry.recorder.bits import SAMPLED
+from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
+from zerostate.telemetry.recorder.bits import DISCARDED
 from zerostate.telemetry.sharing import ForwardedSpan
 from zerostate.trace_analysis.reading.span_state import STATE_ATTRIBUTE, SpanState
 
@@ -57,8 +57,12 @@ class LostSpans:
     """
 
     def __init__(
-        self, resource_of: Callable[[PeerId], bytes], counts: Counter[str]
+        self,
+        provider: RecorderProvider,
+        resource_of: Callable[[PeerId], bytes],
+        counts: Counter[str],
     ) -> None:
+        self._provider = provider
         self._resource_of = resource_of
         self._counts = counts
         self._open: dict[PeerId, dict[CollectedTask, Reporter]] = {}
@@ -119,39 +123,36 @@ class LostSpans:
             reporter.retain(lambda span_id: int.from_bytes(span_id) not in claimed)
         return [span_id for span_id in claimed if (author, span_id) in self._taken]
 
-    def complete_lost(self, connected: Container[PeerId]) -> list[ForwardedSpan]:
-        """Return the spans of ended tasks whose peers are lost, ready for export."""
+    def complete_lost(self, connected: Container[PeerId]) -> None:
+        """Export the spans of ended tasks whose peers are lost."""
         now_s = trio.current_time()
 
         def is_due(task: CollectedTask, peer_id: PeerId, heard_s: float) -> bool:
             limit_s = SILENT_S if peer_id in connected else DISCONNECTED_S
             return task.root.end_time is not None and now_s - heard_s >= limit_s
 
-        return self._complete(is_due)
+        self._complete(is_due)
 
-    def complete_disconnected(
-        self, connected: Container[PeerId]
-    ) -> list[ForwardedSpan]:
-        """Return the spans of all disconnected peers, because this peer is stopping."""
-        return self._complete(lambda _, peer_id, __: peer_id not in connected)
+    def complete_disconnected(self, connected: Container[PeerId]) -> None:
+        """Export the spans of all disconnected peers, because this peer is stopping."""
+        self._complete(lambda _, peer_id, __: peer_id not in connected)
 
-    def _complete(
-        self, is_due: Callable[[CollectedTask, PeerId, float], bool]
-    ) -> list[ForwardedSpan]:
-        completed: list[ForwardedSpan] = []
+    def _complete(self, is_due: Callable[[CollectedTask, PeerId, float], bool]) -> None:
         for author, reporters in list(self._open.items()):
             for task, reporter in list(reporters.items()):
                 if is_due(task, author, reporter.reported_s):
                     self._forget(author, task)
-                    completed += self._snapshot(author, reporter)
+                    self._export(task, list(self._snapshot(author, reporter)))
         for key, handler in list(self._handlers.items()):
             if is_due(handler.task, key[0], handler.started_s):
                 del self._handlers[key]
-                if handler.span.bits & SAMPLED:
-                    completed += self._sender(key[0], handler)
+                if not handler.span.bits & DISCARDED:
+                    self._export(handler.task, list(self._sender(key[0], handler)))
+
+    def _export(self, task: CollectedTask, completed: list[ForwardedSpan]) -> None:
         if completed:
             self._counts["spans.completed"] += len(completed)
-        return completed
+            task.forward(self._provider, completed)
 
     def _snapshot(self, author: PeerId, reporter: Reporter) -> Iterator[ForwardedSpan]:
         for span, forwarded in zip(reporter.running, reporter.snapshot, strict=True):

@@ -1,6 +1,7 @@
 """Export of a program's log lines, which arrive as events of returned spans."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final
 
 from zerostate.execution.stderr_marks import MAX_LINE_BYTES, MAX_LINES
@@ -14,7 +15,10 @@ SCOPE: Final = "zerostate.program"
 
 
 def export_program_logs(
-    author: PeerId, reporter: Reporter, spans: Iterable[pb.Span]
+    author: PeerId,
+    reporter: Reporter,
+    spans: Iterable[pb.Span],
+    when_kept: Callable[[Callable[[], None]], None],
 ) -> None:
     """Export each line once, although every report of an open span repeats its events."""
     attributes: dict[str, str | bool] = {
@@ -29,10 +33,12 @@ def export_program_logs(
         for event in lines[reporter.logged[span.span_id] :][:room]:
             reporter.logged[span.span_id] += 1
             values = {pair.key: pair.value.string_value for pair in event.attributes}
-            forward_log(
+            export = partial(
+                forward_log,
                 SCOPE,
                 values.get(attr.STDERR, "")[: MAX_LINE_BYTES + 1],
                 attributes,
                 time_ns=event.time_unix_nano,
                 ids=(int.from_bytes(span.trace_id), int.from_bytes(span.span_id)),
             )
+            when_kept(export)

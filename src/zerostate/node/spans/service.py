@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
+    ExitStack,
     asynccontextmanager,
     contextmanager,
     nullcontext,
@@ -31,7 +32,8 @@ from zerostate.node.spans.capture import Capture, Captures, Sharing, discard
 from zerostate.node.spans.collector import Collector, RunningSpan, running_spans
 from zerostate.node.spans.comparison import BackendComparisons
 from zerostate.node.spans.journal import JOURNALLED_NAMES, SpanJournal
-from zerostate.node.spans.tasks import CollectedTasks, Parent
+from zerostate.node.spans.placement import Placement
+from zerostate.node.spans.tasks import CollectedTask, CollectedTasks, Parent
 from zerostate.p2p import Message, PeerNode
 from zerostate.p2p.background import Supervisor, open_background, start_clean
 from zerostate.p2p.span_exchange import ExchangeFields, SpanExchange, SpanT
@@ -39,6 +41,8 @@ from zerostate.p2p.types import TASK_SPANS
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry import TracerProvider
 from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
+from zerostate.telemetry.recorder.bits import DEFERRED
+from zerostate.telemetry.recorder.deferred.reasons import Reason
 from zerostate.telemetry.sharing import (
     ObservedProvider,
     SharedSpanEncoder,
@@ -108,19 +112,33 @@ class SpanReturns(SpanExchange):
         self.names: Final[FIFOCache[PeerId, str]] = FIFOCache(MAX_NAMES)
         self.peer_names: Final = PeerNames(self.names)
         self._collects = collects and bool(self._recorder and exports(self._recorder))
-        self.provider: Final = (
-            ObservedProvider(provider, self._on_start) if self._recorder else provider
-        )
+        self._placement: Placement | None = None
+        if (recorder := self._recorder) is not None:
+            self._placement = Placement(
+                recorder, self._tasks, self._captures, collects=self._collects
+            )
+            on_start = partial(self._on_start, self._placement)
+            provider = ObservedProvider(recorder, on_start, self._placement.source_of)
+        self.provider: Final = provider
         self._peers: PeerNode | None = None
         self._collector: Collector | None = None
         self._has_work = trio.Event()
         # Weak: a lock exists while a task holds it or waits for it.
         self._locks: MutableMapping[PeerId, trio.Lock] = WeakValueDictionary()
 
-    def _on_start(self, span: RecordedSpan) -> None:
+    def _on_start(self, placement: Placement, span: RecordedSpan) -> None:
         self._captures.on_start(span)
-        if self._collects:
-            self._tasks.on_start(span)
+        if self._collects or span.bits & DEFERRED:
+            message = placement.message
+            self._tasks.on_start(span, message.shared_task if message else "")
+
+    def _collected_task_of(self, span: RecordedSpan) -> CollectedTask | None:
+        return self._tasks.task_of(span) if self._collects else None
+
+    def keep(self, task_id: str) -> None:
+        """Export a running or recent task whatever its outcome, unless it has been decided."""
+        if (task := self._tasks.get(task_id)) is not None:
+            task.note(Reason.ERROR)
 
     @override
     def on_send(
@@ -128,13 +146,15 @@ class SpanReturns(SpanExchange):
     ) -> ExchangeFields:
         if not isinstance(span, RecordedSpan):
             return {}
-        task = self._tasks.task_of(span)
-        if task is None:
-            if is_shared := self._captures.is_shared(span, to):
-                self._captures.promise(span)
-            return {"shares_spans": is_shared}
-        task.parents[span.span_id.to_bytes(8)] = Parent(to, message_type)
-        return {"wants_spans": task.task_id}
+        fields: ExchangeFields = {"is_undecided": bool(span.bits & DEFERRED)}
+        if (task := self._collected_task_of(span)) is not None:
+            task.parents[span.span_id.to_bytes(8)] = Parent(to, message_type)
+            fields["wants_spans"] = task.task_id
+        elif self._captures.is_shared(span, to):
+            self._captures.promise(span)
+            fields["shares_spans"] = True
+        fields["shared_task"] = self._captures.undecided_task(span.span_id)
+        return fields
 
     @override
     def handling(
@@ -144,21 +164,26 @@ class SpanReturns(SpanExchange):
         admission: Admission,
         /,
     ) -> AbstractContextManager[SpanT]:
-        if self._recorder is None or admission.treatment is not Treatment.CONTINUE:
+        if self._placement is None or admission.treatment is not Treatment.CONTINUE:
             return block
-        return self._handling(block, message)
+        return self._handling(block, message, self._placement)
 
     @contextmanager
     def _handling(
-        self, block: AbstractContextManager[SpanT], message: Message
+        self,
+        block: AbstractContextManager[SpanT],
+        message: Message,
+        placement: Placement,
     ) -> Iterator[SpanT]:
-        with block as span:
+        with ExitStack() as stack:
+            with placement.receiving(message):
+                span = stack.enter_context(block)
             if isinstance(span, RecordedSpan) and span.parent_id:
                 self._on_receive(span, message)
             yield span
 
     def _on_receive(self, span: RecordedSpan, message: Message) -> None:
-        if (task := self._tasks.task_of(span)) is not None:
+        if (task := self._collected_task_of(span)) is not None:
             # A peer cannot obtain the spans of our own tasks by requesting them.
             if message.shares_spans and self._captures.is_closed:
                 # Its parent may have started after the author's last report.
@@ -172,7 +197,7 @@ class SpanReturns(SpanExchange):
             elif message.topic is None:
                 span.set_attribute(attr.PEER_SHARES_SPANS, False)
         elif message.wants_spans:
-            self._captures.start(message.author, message.wants_spans, span)
+            self._captures.start(message, span)
             self._has_work.set()
 
     @override
@@ -223,6 +248,9 @@ class SpanReturns(SpanExchange):
                 if self._collector is not None:
                     complete = self._collector.complete_lost_spans
                     start_clean(nursery, upkeep.run, "completing spans", complete)
+                if self._placement is not None:
+                    decide = self._placement.verdicts.run
+                    start_clean(nursery, upkeep.run, "sampling tasks", decide)
                 try:
                     yield
                 finally:
@@ -257,6 +285,8 @@ class SpanReturns(SpanExchange):
                 self._captures.holds.release_all(requester)
             if self._collector is not None:
                 await self._collector.close(SHUTDOWN_TIMEOUT_S)
+            if self._placement is not None:
+                self._placement.verdicts.close()
 
     async def _on_message(self, collector: Collector, message: Message) -> bytes:
         if not message.body:  # from a requester that is stopping
@@ -342,7 +372,7 @@ class SpanReturns(SpanExchange):
         batch: list[tuple[Capture, int]],
     ) -> None:
         holds = self._captures.holds
-        if any(report.is_exported for report in message.tasks):
+        if any(report.is_exported or report.is_offered for report in message.tasks):
             message.host_name = self._host_name
             self._offer_if_failing(message)
         body = message.SerializeToString()
@@ -368,7 +398,8 @@ class SpanReturns(SpanExchange):
         """Have the requester export the reported spans while this peer's exports fail."""
         if self._backend is not None and self._backend.is_failing():
             for report in message.tasks:
-                report.is_exported, report.is_offered = False, report.is_exported
+                report.is_offered |= report.is_exported
+                report.is_exported = False
 
 
 def _taken(response: bytes) -> frozenset[int]:

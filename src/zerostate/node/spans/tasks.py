@@ -1,25 +1,28 @@
 """A requester's record of its own spans, and of the span contexts that it has sent."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from time import time_ns
 from typing import Final, NamedTuple, final
 
 from zerostate.ids import PeerId
+from zerostate.node.spans import limits
 from zerostate.node.spans import messages_pb2 as pb
+from zerostate.node.spans.verdicts import HeldWork, work_of
 from zerostate.semconv import attributes as attr
 from zerostate.semconv import spans
-from zerostate.telemetry.recorder import RecordedSpan
-from zerostate.telemetry.sharing import ForwardedSpan
+from zerostate.telemetry.recorder import RecordedSpan, RecorderProvider
+from zerostate.telemetry.recorder.deferred.reasons import Reason
+from zerostate.telemetry.sharing import ForwardedSpan, forward_spans
 from zerostate.units import NS_PER_S
-
-LINGER_S: Final = 60
-"""Time after the end of a task during which its spans are still accepted."""
 
 _SWEEP_INTERVAL_S: Final = 10
 
-_ROOT_NAMES: Final = (spans.TASK_RUN.name, spans.TASK_CALL.name, spans.JOB_RUN.name)
+TASK_NAMES: Final = (spans.TASK_RUN.name, spans.TASK_CALL.name)
+
+_ROOT_NAMES: Final = (*TASK_NAMES, spans.JOB_RUN.name)
 
 
 class Parent(NamedTuple):
@@ -51,6 +54,9 @@ class Reporter:
 
     is_exported: bool = False
     """Whether the peer itself exports its spans to the requester's backend."""
+
+    is_offered: bool = False
+    """Whether it does so for the spans that the requester has not taken."""
 
     reported_s: float = 0.0
 
@@ -93,6 +99,44 @@ class CollectedTask:
     sharers: set[PeerId] = field(default_factory=set)
     """The peers that have promised the parent of one of this peer's spans."""
 
+    @property
+    def work(self) -> HeldWork | None:
+        """The work whose verdict the task follows; None if it is sampled in any case."""
+        return work_of(self.root)
+
+    def note(self, reason: Reason) -> None:
+        """Add a reason to keep the task, unless it has been decided."""
+        if (work := self.work) is not None:
+            work.local.note(reason)
+
+    def when_kept(self, callback: Callable[[], None]) -> None:
+        """Call `callback` as soon as the task is known to be exported, with any weight."""
+        if (work := self.work) is None or self.root.is_kept():
+            callback()
+        else:
+            work.when_kept(callback)
+
+    def forward(
+        self, provider: RecorderProvider, returned: Iterable[ForwardedSpan]
+    ) -> None:
+        """Export other peers' spans with the task's own, or drop them with these."""
+        if (work := self.work) is None:
+            forward_spans(provider, returned)
+        elif held := list(returned):
+            size_bytes = sum(len(span.span) for span in held)
+            # The generator reads the verdict only when it is consumed.
+            weighted = (self.weighted(span) for span in held)
+            work.when_kept(partial(forward_spans, provider, weighted), size_bytes)
+
+    def weighted(self, returned: ForwardedSpan) -> ForwardedSpan:
+        """Return another peer's span with the probability with which the task was kept."""
+        verdict = None if (work := self.work) is None else work.local.verdict
+        if verdict is None or verdict.trace_state is None:
+            return returned
+        span = pb.Span.FromString(returned.span)
+        span.trace_state = verdict.trace_state.to_header()
+        return returned._replace(span=span.SerializeToString())
+
     def reserve(self, span_id: int) -> None:
         self.span_ids.append(span_id)
         self.trace.span_ids[span_id] = self
@@ -103,7 +147,8 @@ class CollectedTasks:
     """The tasks for which this peer accepts spans.
 
     A span belongs to its nearest ``task.run``, ``task.call`` or ``job.run`` ancestor. If
-    its parent is unknown, it belongs to the oldest task of its trace.
+    its parent is unknown, it belongs to the task that its message names, or else to the
+    oldest task of its trace.
     """
 
     def __init__(self) -> None:
@@ -121,20 +166,27 @@ class CollectedTasks:
         trace = self._traces.get(span.trace_id)
         return None if trace is None else trace.span_ids.get(span.span_id)
 
-    def on_start(self, span: RecordedSpan) -> None:
-        trace = self._traces.get(span.trace_id)
+    def find(
+        self, trace_id: int, parent_id: int, task_id: str = ""
+    ) -> CollectedTask | None:
+        """Return the task of a span with this parent, if its trace has any."""
+        if (trace := self._traces.get(trace_id)) is None:
+            return None
+        task = trace.span_ids.get(parent_id) or trace.tasks.get(task_id)
+        return task or next(iter(trace.tasks.values()))
+
+    def on_start(self, span: RecordedSpan, task_id: str = "") -> None:
+        task = self.find(span.trace_id, span.parent_id, task_id)
         # A deferred payment can outlive its task's record.
-        is_late_payment = trace is None and span.name == spans.PAYMENT_FLOW.name
+        is_late_payment = task is None and span.name == spans.PAYMENT_FLOW.name
         if span.name in _ROOT_NAMES or is_late_payment:
             task = self._open(span)
-        elif trace is not None:
-            task = trace.span_ids.get(span.parent_id) or next(
-                iter(trace.tasks.values())
-            )
-        else:
+        elif task is None:
             return
         task.reserve(span.span_id)
         if span.name == spans.TASK_RESULT.name:
+            if task.results:  # a backup is a retry that follows no error
+                task.note(Reason.ERROR)
             task.results[span.raw_attributes.get(attr.PEER_ID)] = span
 
     def _open(self, root: RecordedSpan) -> CollectedTask:
@@ -157,7 +209,7 @@ class CollectedTasks:
         self._swept_ns = now_ns
         for task in list(self._tasks.values()):
             end_ns = task.root.end_time
-            if end_ns is not None and now_ns - end_ns > LINGER_S * NS_PER_S:
+            if end_ns is not None and now_ns - end_ns > limits.LINGER_S * NS_PER_S:
                 self._close(task)
 
     def _close(self, task: CollectedTask) -> None:

@@ -37,10 +37,11 @@ MAX_NAME_CHARS: Final = 128
 TRANSFER_PREFIX: Final = "task.transfer."
 """Prefix of the only ``task.*`` spans that an executor records."""
 
+STATUS_ERROR: Final = 2
+"""The highest status code of OTLP."""
 
 _SPAN_ID_BYTES: Final = 8
 _MAX_KIND: Final = 5
-_MAX_STATUS_CODE: Final = 2
 
 _REQUESTER_NAMES: Final = frozenset(
     spec.name
@@ -265,5 +266,5 @@ def _is_well_formed(span: pb.Span) -> bool:
         all(len(span_id) == _SPAN_ID_BYTES and any(span_id) for span_id in span_ids)
         and 0 < len(span.name) <= MAX_NAME_CHARS
         and span.kind <= _MAX_KIND
-        and span.status.code <= _MAX_STATUS_CODE
+        and span.status.code <= STATUS_ERROR
     )

@@ -147,6 +147,7 @@ class LateResults:
     ) -> Iterator[None]:
         """Record the block in the task's trace, and its failure in `report`."""
         task_id, executor = expected.task_id, expected.executor
+        notes = None
         try:
             with self._tracer.trace_late_result(task_id, executor, within) as notes:
                 try:
@@ -156,6 +157,7 @@ class LateResults:
                     notes.check_cost([check.receipt.price for check in report.checks])
         except ZeroStateError as exc:
             report.fail(exc)
+        report.is_recorded |= notes is not None and notes.is_recorded
 
     def is_running(self, task_id: TaskId) -> bool:
         """Return whether the task's executor has recently reported that it still has it."""

@@ -191,6 +191,7 @@ class Requester:
         pending = self._parts.pending.get(report.task_id)
 
         async def resume() -> tuple[TaskSubmission, TaskFiles]:
+            self._parts.tracer.keep_task(report.task_id)
             await load_checks(self._parts.archive, report)
             submitted = await self._parts.pending.submission(report.task_id)
             if submitted is None:
@@ -252,6 +253,7 @@ class Requester:
         grace_s: float = 0.0,
         ballot: Ballot | None = None,
     ) -> None:
+        notes = None
         try:
             with self._parts.tracer.trace_task(
                 report.task_id, within=within, part=part
@@ -284,6 +286,8 @@ class Requester:
                 exc.args = (f"{exc}; {limit}",)
                 exc.hint = "raise that limit on the relay, or connect directly"
             report.fail(exc)
+        finally:
+            report.is_recorded = notes is not None and notes.is_recorded
         if report.is_outstanding:
             await self._parts.pending.drop_submission(report.task_id)
         if await keep(report) and not report.is_outstanding:

@@ -242,6 +242,9 @@ class SpotChecker:
             await task.progress("task.checked", f"spot check {rerun.verdict}{details}")
             return
         assignment.is_rejected = True
+        # Each check is a trace of its own, and has succeeded.
+        for check in report.checks:
+            self._parts.tracer.keep_task(check.receipt.task_id)
         error: ZeroStateError
         if rerun.verdict == "disputed":
             error = SpotCheckDisputeError(

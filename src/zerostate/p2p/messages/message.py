@@ -71,6 +71,8 @@ class Fields(TypedDict, total=False):
     cancels: MessageId
     wants_spans: str
     shares_spans: bool
+    is_undecided: bool
+    shared_task: str
 
 
 def encode_message(
@@ -215,6 +217,8 @@ def _check_shape(wire: pb.Message) -> None:
         raise MessageRefusedError("malformed", "error code too long")
     if len(wire.wants_spans) > _MAX_TASK_ID_CHARS:
         raise MessageRefusedError("malformed", "wants_spans is not a task id")
+    if len(wire.shared_task) > _MAX_TASK_ID_CHARS:
+        raise MessageRefusedError("malformed", "shared_task is not a task id")
     if wire.type not in REGISTERED_TYPES:
         raise MessageRefusedError("unknown_type", repr(wire.type[:40]))
 
@@ -240,6 +244,8 @@ def _to_message(wire: pb.Message, author: PeerId) -> Message:
         dropped_headers=dropped_headers,
         wants_spans=wire.wants_spans,
         shares_spans=wire.shares_spans,
+        is_undecided=wire.is_undecided,
+        shared_task=wire.shared_task,
     )
 
 

@@ -1,6 +1,6 @@
 """The span journal, across simulated crashes."""
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from types import SimpleNamespace
 
 import pytest
@@ -11,10 +11,13 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 
 from kit.node.fault_peers import Process, use_virtual_time
 from kit.node.job_network import attribute
+from kit.node.sampled_tasks import BY_CHANCE, CERTAIN, RATE, draw_traces
+from zerostate.errors import TaskFailedError
 from zerostate.evidence.identity import Identity
 from zerostate.node.spans import SpanReturns, journal
 from zerostate.node.submission import JobPart
 from zerostate.node.tracing import NodeTracer
+from zerostate.telemetry import TraceCarrier
 
 
 @pytest.fixture
@@ -24,10 +27,10 @@ def path(tmp_path, monkeypatch):
 
 
 @asynccontextmanager
-async def open_process(path):
+async def open_process(path, sampling_rate=1.0):
     """Yield a tracer, its sink, and the list of exported requests."""
     peer = SimpleNamespace(name="alice", identity=Identity(bytes(32)), exported=[])
-    process = Process(peer)
+    process = Process(peer, sampling_rate)
     spans = SpanReturns(process.provider, sharing="all", collects=False)
     async with spans.journal(path, 1):
         await trio.sleep(1)
@@ -86,6 +89,68 @@ async def test_journal_is_limited_while_export_fails(autojump_clock, path, monke
                 await trio.sleep(journal.MIN_INTERVAL_S)
 
     assert 500 < path.stat().st_size < 3000
+
+
+@pytest.mark.parametrize("is_sampled", [False, True])
+async def test_crash_keeps_an_undecided_task_with_weight_one(
+    autojump_clock, path, monkeypatch, is_sampled
+):
+    draw_traces(monkeypatch, is_sampled=is_sampled)
+    async with open_process(path, RATE) as (tracer, _, _):
+        with tracer.trace_task("task-1"):
+            with tracer.trace_result("task-1", executor="bob"):
+                pass
+            # The end of another task makes the journal rewrite itself.
+            with tracer.trace_call(TraceCarrier()):
+                pass
+            await trio.sleep(3 * journal.MIN_INTERVAL_S)
+            at_crash = path.read_bytes()
+    path.write_bytes(at_crash)
+
+    spans = await replayed(path)
+
+    assert attribute(spans["task.run"], "error.type") == "task_interrupted"
+    assert spans["task.run"].trace_state == spans["task.result"].trace_state == CERTAIN
+
+
+@pytest.mark.parametrize(
+    ("is_sampled", "fails", "states"),
+    [(False, False, []), (True, False, [BY_CHANCE]), (False, True, [CERTAIN])],
+)
+async def test_ended_task_is_replayed_only_if_it_is_kept(
+    autojump_clock, path, monkeypatch, is_sampled, fails, states
+):
+    draw_traces(monkeypatch, is_sampled=is_sampled)
+    async with open_process(path, RATE) as (tracer, _, _):
+        with suppress(TaskFailedError), tracer.trace_task("task-1"):
+            if fails:
+                raise TaskFailedError("trapped")
+        at_crash = path.read_bytes()
+    path.write_bytes(at_crash)
+
+    spans = await replayed(path)
+
+    assert [span.trace_state.partition(",")[0] for span in spans.values()] == states
+
+
+async def test_dropped_tasks_leave_the_journal(autojump_clock, path, monkeypatch):
+    draw_traces(monkeypatch, is_sampled=False)
+    async with open_process(path, RATE) as (tracer, _, _):
+        empty = path.read_bytes()
+        with tracer.trace_task("task-1"):
+            pass
+        await trio.sleep(3 * journal.MIN_INTERVAL_S)
+
+        assert path.read_bytes() == empty
+
+
+async def test_journal_of_version_1_is_replayed(autojump_clock, path):
+    async with open_process(path) as (tracer, _, _):
+        with tracer.trace_task("task-1"):
+            at_crash = path.read_bytes()
+    path.write_bytes(at_crash.replace(b"journal 2", b"journal 1"))
+
+    assert list(await replayed(path)) == ["task.run"]
 
 
 async def test_unwritable_journal_warns_once(autojump_clock, path, caplog):

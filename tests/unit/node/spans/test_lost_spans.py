@@ -62,10 +62,10 @@ class Execution:
 
 
 @asynccontextmanager
-async def open_execution(backends=SHARED):
+async def open_execution(backends=SHARED, sampler=None):
     """Yield an execution; its task has ended on alice, as it does after a failover."""
     async with (
-        open_scene(sharing="all", backends=backends) as scene,
+        open_scene(sharing="all", backends=backends, sampler=sampler) as scene,
         trio.open_nursery() as nursery,
     ):
         execution = Execution(scene)

@@ -26,6 +26,6 @@ def test_each_line_is_exported_once_up_to_the_limit(monkeypatch):
     monkeypatch.setattr(logger_provider, "global_logger", lambda _name: Logger())
 
     for line_count in (2, 2, 3, MAX_LINES + 1, MAX_LINES + 2):
-        export_program_logs("bob", reporter, [span(line_count)])
+        export_program_logs("bob", reporter, [span(line_count)], lambda log: log())
 
     assert bodies == [str(number) for number in range(MAX_LINES)]

@@ -109,14 +109,16 @@ class Scene:
 
 
 @asynccontextmanager
-async def open_scene(*, sharing="none", bob_clock=None, backends=(), resource=()):
+async def open_scene(
+    *, sharing="none", bob_clock=None, backends=(), resource=(), sampler=None
+):
     network, peers = MemoryNetwork(), []
     known = frozenset(identity.peer_id for identity in IDENTITIES)
     config = P2PConfig(known=known, health_interval_s=0, dht=False)
     async with AsyncExitStack() as stack:
         for name, identity in zip(("alice", "bob", "carol"), IDENTITIES, strict=True):
             clock = (bob_clock if name == "bob" else None) or SystemClock()
-            exporter = Exporter(name, **dict(resource))
+            exporter = Exporter(name, sampler=sampler, **dict(resource))
             backend = NamedBackend(backends[name]) if name in backends else None
             returns = SpanReturns(
                 exporter.provider, sharing=sharing, collects=True, backend=backend
@@ -271,7 +273,7 @@ async def test_peer_cannot_choose_sampling_weight(scene):
 @pytest.mark.threat("foreign-spans")
 async def test_spans_are_rejected_long_after_task_ended(scene, monkeypatch):
     late = scene.span()
-    monkeypatch.setattr(tasks, "LINGER_S", 0)
+    monkeypatch.setattr(limits, "LINGER_S", 0)
     monkeypatch.setattr(tasks, "_SWEEP_INTERVAL_S", 0)
     await scene.start_task("task-" + "2" * 32)
     await scene.send(late)
