@@ -10,15 +10,14 @@ _HINTS: Final = {
     "trace_file": "run 'zerostate trace import --help' for the supported formats",
     "invalid_module": "a task is a WebAssembly module that exports _start or the function "
     "named in its manifest; see examples/tasks/",
-    "trap": "the module crashed; check its output and the trace",
+    "trap": "the module crashed; check its output",
     "exit_code": "the module returned this exit code; check its output. File access "
     "requires input files or an output directory ('zerostate task submit --file', "
     "'zerostate task submit --output-dir')",
     "out_of_fuel": "the module ran out of fuel; check for an infinite loop",
     "deadline": "if the module was running, check for an infinite loop; if it was still "
     "compiling, try a smaller module, another executor, or a larger compile_timeout_s",
-    "peer_lost": "a peer exited during the task; resubmit the task. Its trace shows "
-    "where it stopped",
+    "peer_lost": "a peer exited during the task; resubmit the task",
     "process": "rerun with -v to see the process logs",
     "node_not_running": "start the node with 'zerostate node run'; --node "
     "takes its data directory, control socket or settings file",

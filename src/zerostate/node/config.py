@@ -231,8 +231,9 @@ class NodeConfig(BaseModel):
     By default, they compare their endpoints."""
 
     sampling_rate: Annotated[float, Field(ge=0, le=1)] | None = None
-    """Fraction of the traces started by this peer to sample. Jobs and checks of executors
-    are sampled at any rate above 0, and background work at `background_sampling_rate`."""
+    """Fraction of the traces started by this peer to sample. At any rate above 0, jobs, checks
+    of executors, and failed, retried or slow work are exported too. Background work is sampled at
+    `background_sampling_rate`."""
 
     background_sampling_rate: Annotated[float, Field(ge=0, le=1)] = 0.05
     """Fraction of background traces to sample: heartbeats, periodic health checks and DHT

@@ -4,6 +4,12 @@ from collections import Counter
 
 import pytest
 
+from integration.node.test_cross_checks import THREE, corrupt
+from integration.node.test_interrupted_tasks import (
+    ignore_progress,
+    recovered_commands,
+    submit_and_die,
+)
 from integration.node.test_returned_spans import (
     PRICED,
     WORD_COUNT,
@@ -13,6 +19,7 @@ from integration.node.test_returned_spans import (
 from kit.node.printing_modules import PRINTS_AND_TRAPS
 from kit.node.returned_spans import NamedBackend, open_separate_world
 from kit.node.sampled_tasks import BY_CHANCE, CERTAIN, RATE, draw_traces, spans_in
+from zerostate.execution.examples import sha256_module
 from zerostate.telemetry.sampling import durations
 
 SHARED = NamedBackend("ours")
@@ -112,6 +119,34 @@ async def test_task_is_kept_for_a_reason_that_follows_its_end(tmp_path, monkeypa
 
     report.is_recorded = True
     assert verdict_of(assert_whole(world, report, CERTAIN)) == "verified"
+
+
+@pytest.mark.slow
+async def test_refuted_task_is_kept_with_its_checks(tmp_path, monkeypatch):
+    draw_traces(monkeypatch, is_sampled=False)
+    settings = {name: {**THREE[name], "sampling_rate": RATE} for name in THREE}
+    async with open_separate_world(tmp_path, SHARED, **settings) as world:
+        corrupt(world, "executor")
+        report = await run(world, sha256_module(), spot_check_ratio=1)
+
+    assert report.mismatches
+    spans = spans_in(world.recorders["requester"].payload())
+    executed = {span.trace_id.hex() for span in spans if span.name == "execution.task"}
+    checks = {check.receipt.trace_id for check in report.checks[:2]}
+    assert len(checks) == 2
+    assert executed >= {report.trace_id, *checks}
+
+
+async def test_resumed_task_is_kept(tmp_path, monkeypatch):
+    draw_traces(monkeypatch, is_sampled=False)
+    async with open_sampling_world(tmp_path) as world:
+        layers = world.layers["requester"]
+        task_id = await submit_and_die(layers, tmp_path, layers.pending, "save", 1)
+        async with recovered_commands(layers) as tasks:
+            result = await tasks.result({"task_id": task_id}, ignore_progress)
+        trace = await world.trace(result["trace_id"])
+
+    assert "execution.task" in {span.name for span in trace.spans}
 
 
 async def test_member_keeps_its_failed_work_for_its_own_backend(tmp_path, monkeypatch):

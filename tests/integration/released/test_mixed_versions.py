@@ -166,7 +166,10 @@ def test_released_and_current_peer_complete_paid_tasks_in_both_roles(
 
 
 @pytest.mark.parametrize("commit", [LATEST])
-def test_requester_has_complete_trace_if_one_peer_is_released(installation, tmp_path):
+@pytest.mark.parametrize("sampling_rate", [1.0, 1 - 1e-9])
+def test_requester_has_complete_trace_if_one_peer_is_released(
+    installation, tmp_path, sampling_rate
+):
     def configure(name, **settings):
         config = {
             "service_name": name,
@@ -175,6 +178,7 @@ def test_requester_has_complete_trace_if_one_peer_is_released(installation, tmp_
             "ops_listen": "127.0.0.1:0",
             "otlp_endpoint": f"127.0.0.1:{receivers[name].port}",
             "export_delay_s": 0.1,
+            "sampling_rate": sampling_rate,
         }
         installation.write_json(f"{name}.json", config | settings)
         return *RUN, f"{name}.json", "--json"

@@ -32,6 +32,8 @@ export const MESSAGE = [
   [15, "bytes", "cancels"],
   [16, "string", "wants_spans"],
   [17, "bool", "shares_spans"],
+  [18, "bool", "is_undecided"],
+  [19, "string", "shared_task"],
 ];
 
 export const RECORD = [

@@ -4,7 +4,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 from trio.testing import wait_all_tasks_blocked
 
-from kit.node.task_world import IDENTITIES, ROLES, World
+from kit.node.task_world import EXTRA, IDENTITIES, World
 from zerostate.node.app import open_layers
 from zerostate.node.sampling import node_sampler
 from zerostate.telemetry.export import SpanLedger
@@ -72,15 +72,16 @@ class SeparateWorld(World):
 @asynccontextmanager
 async def open_separate_world(directory, backend=None, **settings):
     world = SeparateWorld(directory, settings)
-    for name in ROLES:
+    identities = IDENTITIES | ({"extra": EXTRA} if "extra" in settings else {})
+    for name, identity in identities.items():
         rate = settings.get(name, {}).get("sampling_rate")
         world.recorders[name] = Exporter(
             name,
             sampler=None if rate is None else node_sampler(rate, 0.0),
-            **{"peer.id": IDENTITIES[name].peer_id, "host.name": name},
+            **{"peer.id": identity.peer_id, "host.name": name},
         )
     async with AsyncExitStack() as stack:
-        for name, identity in IDENTITIES.items():
+        for name, identity in identities.items():
             provider = world.recorders[name].provider
             opener = world.network.opener(identity)
             world.layers[name] = await stack.enter_async_context(

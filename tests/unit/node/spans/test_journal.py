@@ -114,16 +114,16 @@ async def test_crash_keeps_an_undecided_task_with_weight_one(
 
 
 @pytest.mark.parametrize(
-    ("is_sampled", "fails", "states"),
-    [(False, False, []), (True, False, [BY_CHANCE]), (False, True, [CERTAIN])],
+    ("fate", "states"),
+    [("dropped", []), ("sampled", [BY_CHANCE]), ("failed", [CERTAIN])],
 )
 async def test_ended_task_is_replayed_only_if_it_is_kept(
-    autojump_clock, path, monkeypatch, is_sampled, fails, states
+    autojump_clock, path, monkeypatch, fate, states
 ):
-    draw_traces(monkeypatch, is_sampled=is_sampled)
+    draw_traces(monkeypatch, is_sampled=fate == "sampled")
     async with open_process(path, RATE) as (tracer, _, _):
         with suppress(TaskFailedError), tracer.trace_task("task-1"):
-            if fails:
+            if fate == "failed":
                 raise TaskFailedError("trapped")
         at_crash = path.read_bytes()
     path.write_bytes(at_crash)
