@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 
 from kit.stack.memory_store import MemoryStore
+from kit.stack.partial_traces import KEPT, PARTIAL, with_state
 from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.otlp import Event, SpanKind
@@ -81,13 +82,13 @@ def _reference(batches, query):
 def _contents(spans):
     rows = [
         (
-            (partition, message_id),
+            (partition, is_partial, message_id),
             *numbers,
             spans.shapes[shape],
             spans.origins[origin],
             (failed, has_error_status),
         )
-        for *numbers, shape, origin, failed, has_error_status, partition, message_id in spans.rows.tolist()
+        for *numbers, shape, origin, failed, has_error_status, partition, is_partial, message_id in spans.rows.tolist()
     ]
     return sorted(rows), sorted(spans.links.tolist())
 
@@ -110,6 +111,18 @@ def test_of_window_of_an_empty_range_has_no_spans(query_store):
     stored = [batch(of_service("api", span(1, 1), span(1, 2, start_ms=50_000)))]
 
     assert len(query_store(stored, _window(10, 20)).rows) == 0
+
+
+def test_of_window_marks_the_spans_of_partial_traces(query_store):
+    states = ["", KEPT, PARTIAL, "zerostate=partial ,a=b", "a_zerostate=partial"]
+    spans = (
+        with_state(span(number, 1, start_ms=number), state)
+        for number, state in enumerate(states, 1)
+    )
+
+    rows = query_store([batch(of_service("api", *spans))], _window(0, 10)).rows
+
+    assert rows["is_partial"].tolist() == [False, False, True, True, False]
 
 
 def test_of_window_includes_earlier_spans_that_reach_into_it(query_store):

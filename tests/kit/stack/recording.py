@@ -40,6 +40,7 @@ class Recording:
         events=(),
         links=(),
         weight=1,
+        trace_state=None,
         is_ok=False,
         is_exported=True,
         trace=None,
@@ -50,11 +51,12 @@ class Recording:
         # Multiplied, so that the ids are spread over the buckets of a sample.
         new_trace_id = trace_id(trace or self._count * 40_503)
         success = Status(code=StatusCode.OK) if is_ok else _UNSET
+        inherited = parent.trace_state if parent else _TRACE_STATES[weight]
         new = Span(
             trace_id=parent.trace_id if parent else new_trace_id,
             span_id=span_id(self._count),
             parent_span_id=parent.span_id if parent else b"",
-            trace_state=parent.trace_state if parent else _TRACE_STATES[weight],
+            trace_state=trace_state or inherited,
             name=operation,
             kind=int(kind),
             start_ns=T0_NS + round(at_s * 10**9),

@@ -33,6 +33,7 @@ from zerostate.stack.store.queries.span_samples import (
 from zerostate.stack.traceql.syntax import Field, Intrinsic, Scope, Type
 from zerostate.trace_analysis.reading.columns.spans import Spans
 from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS, Origin
+from zerostate.trace_analysis.reading.partial_traces import PARTIAL_PATTERN
 
 _RESOURCE_KEYS: Final = tuple(key for each in ORIGIN_KEYS.values() for key in each)
 
@@ -57,6 +58,7 @@ _FIELDS: Final = {
     "start_ns": pa.uint64(),
     **dict.fromkeys(("duration_ns", "kind", "status"), pa.int64()),
     "span_weight": pa.float64(),
+    "is_partial": pa.bool_(),
     "links": pa.list_(pa.struct({"trace_id": pa.binary(), "span_id": pa.binary()})),
     **dict.fromkeys(("service", "operation", "scope_name"), pa.string()),
     **dict.fromkeys(_EVENT_COLUMNS.values(), pa.string()),
@@ -92,6 +94,10 @@ _ARRAYS: Final = _arrays_sql(
     "span", MAPS[Scope.SPAN], (key for key in SPAN_KEYS if key not in _EVENT_COLUMNS)
 ) + _arrays_sql("resource", MAPS[Scope.RESOURCE], _RESOURCE_KEYS)
 
+_EXTRA: Final = (
+    f"{_ARRAYS}, toBool(match(TraceState, '{PARTIAL_PATTERN}')) AS is_partial"
+)
+
 
 def read_spans(selection: Readable, factor: str = "") -> Spans:
     """Read the spans of a selection, and multiply their weights by its column `factor`, if any.
@@ -100,7 +106,7 @@ def read_spans(selection: Readable, factor: str = "") -> Spans:
         TooManySpansError: They are too many. With a `factor`, the sample has its own limits.
     """
     statement, schema = _query(factor)
-    table = selection.table(statement, _COLUMNS, schema, _ARRAYS)
+    table = selection.table(statement, _COLUMNS, schema, _EXTRA)
     if factor:
         return _spans_of(table, pc.multiply(table["span_weight"], table[factor]))
     check_sample_size(len(table))
@@ -137,6 +143,7 @@ def _spans_of(table: pa.Table, weights: pa.ChunkedArray) -> Spans:
     codes, distinct = distinct_rows({"": table["service"], **resource})
     origins = [Origin.of(each[""], each) for each in distinct]
     part = convert(table, weights.to_numpy(), facts, readers, (codes, origins))
+    part.rows["is_partial"] = table["is_partial"].to_numpy()
     return joined([part])
 
 

@@ -13,6 +13,7 @@ from zerostate.trace_analysis.reading.message_ids import (
     message_id_of,
 )
 from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.partial_traces import is_partial
 from zerostate.trace_analysis.reading.schedules import schedule_of
 from zerostate.trace_analysis.reading.shape import Shape
 from zerostate.trace_analysis.reading.tables.conventions import first_of
@@ -50,6 +51,7 @@ def records_of(rows: Iterable[StoredSpan]) -> list[SpanRecord]:
             [(link.trace_id, link.span_id) for link in span.links],
             schedule_of(span.kind, facts.attributes, span.start_ns, span.duration_ns),
             _message_id(span.kind, facts.attributes),
+            is_partial(span.trace_state),
         )
 
     return list(map(record, list(rows)))

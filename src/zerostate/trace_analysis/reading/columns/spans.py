@@ -31,14 +31,15 @@ SPAN: Final = np.dtype(
         *((name, "f8") for name in ("start_s", "time_s")),
         *((name, "f4") for name in Schedule._fields),
         *(("weight", "f4"), ("shape", "i4"), ("origin", "i4"), ("failed", "?")),
-        *(("has_error_status", "?"), ("partition", "i2"), ("message_id", "u8")),
+        *(("has_error_status", "?"), ("partition", "i2"), ("is_partial", "?")),
+        ("message_id", "u8"),
     ],
     align=True,
 )
 """``key`` and ``parent`` are results of `span_keys`; ``weight`` is the sampling weight.
 Unlike ``has_error_status``, ``failed`` excludes rejections and includes implied failures.
-``due_in_s`` and ``retry_in_s`` are the fields of `Schedule`, and the last two those of
-`MessageId`."""
+``due_in_s`` and ``retry_in_s`` are the fields of `Schedule`, and ``partition`` and
+``message_id`` those of `MessageId`. ``is_partial`` is the mark of `partial_traces`."""
 
 _MAX_DEPTH_BITS: Final = 14
 _MAX_WEIGHT: Final = 2**30
@@ -63,6 +64,7 @@ class SpanRecord(NamedTuple):
     links: Sequence[tuple[bytes, bytes]] = ()
     schedule: Schedule = UNSCHEDULED
     message: MessageId = NO_MESSAGE_ID
+    is_partial: bool = False
 
 
 class Spans(NamedTuple):
@@ -97,6 +99,7 @@ class Spans(NamedTuple):
         rows["time_s"] = [(span.end_ns - span.start_ns) / NS_PER_S for span in spans]
         rows["weight"] = [span.weight for span in spans]
         rows["failed"] = [span.failed for span in spans]
+        rows["is_partial"] = [span.is_partial for span in spans]
         rows["due_in_s"] = [span.schedule.due_in_s for span in spans]
         rows["retry_in_s"] = [span.schedule.retry_in_s for span in spans]
         rows["partition"] = [span.message.partition for span in spans]

@@ -43,6 +43,7 @@ from zerostate.stack.store.segments.rollups.span_columns import (
 )
 from zerostate.trace_analysis.reading.columns.spans import Array, Spans
 from zerostate.trace_analysis.reading.origin import Origin
+from zerostate.trace_analysis.reading.partial_traces import is_partial
 from zerostate.trace_analysis.reading.tables.dialects import (
     ERROR_FLAG,
     EVENT_KEYS,
@@ -100,9 +101,13 @@ def _convert(table: pa.Table, overflowing: Collection[str]) -> Converted:
     origins = [_origin(resources[at]) for at in used.tolist()]
     readers = Readers(table, table["operation"])
     facts = _facts(table, overflowing, readers)
-    return convert(
+    converted = convert(
         table, 1 if weights is None else weights, facts, readers, (codes, origins)
     )
+    if table["trace_state"].null_count < len(table):
+        indices, states = encoded(table["trace_state"])
+        converted.rows["is_partial"] = np.array(list(map(is_partial, states)))[indices]
+    return converted
 
 
 def read_columns(segment: Segment) -> Sequence[str]:
