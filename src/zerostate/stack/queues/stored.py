@@ -22,7 +22,7 @@ from zerostate.trace_analysis.queues.events import NO_EVENTS
 from zerostate.trace_analysis.queues.runs import NO_RUNS, RUN, latest
 from zerostate.trace_analysis.queues.table import Packed, Table
 
-_REVISION: Final = 4
+_REVISION: Final = 5
 """Raise it if the model of a message or the fields of a record change."""
 
 _RUN_HISTORY_MINUTES: Final = 35 * 1_440

@@ -60,17 +60,24 @@ def _is_carried(fates: Array) -> Array:
 
 _RULES: Final[Mapping[Measure, tuple[Callable[[Array], Array], str]]] = {
     Measure.SENT: (lambda fates: fates["send"] >= 0, "sent_s"),
-    Measure.UNSENT: (lambda fates: fates["send"] < 0, "sent_s"),
+    Measure.UNSENT: (lambda e: (e["send"] < 0) & ~e["is_send_omitted"], "sent_s"),
     Measure.DONE: (_in_state(State.DONE), "ended_s"),
     Measure.FAILED: (_in_state(State.FAILED, State.DEAD_LETTERED), "ended_s"),
     Measure.DEAD_LETTERED: (_in_state(State.DEAD_LETTERED), "ended_s"),
-    Measure.RETRIED: (lambda fates: fates["attempts"] > 1, "ended_s"),
+    Measure.RETRIED: (
+        lambda e: (e["attempts"] > 1) & (e["state"] != State.UNSAMPLED),
+        "ended_s",
+    ),
     Measure.SCHEDULED: (_in_state(State.SCHEDULED), "sent_s"),
     Measure.UNKNOWN: (_in_state(State.UNKNOWN), "sent_s"),
     Measure.UNMARKED: (lambda fates: fates["is_unmarked"], "ended_s"),
     Measure.OVERFLOW: (lambda fates: fates["has_overflow"], "sent_s"),
     Measure.ESTIMATED: (
-        lambda e: (e["weight"] != 1) | (e["send_weight"] > 1),
+        lambda e: (
+            (e["weight"] != 1)
+            | (e["send_weight"] > 1)
+            | (e["state"] == State.UNSAMPLED)
+        ),
         "sent_s",
     ),
     Measure.QUEUED: (_is_carried, "queued_s"),
@@ -96,6 +103,16 @@ def wait_measures(times_s: Array) -> Array:
     return np.asarray(Measure.WAIT + np.ceil(octaves * _BUCKETS_PER_OCTAVE), np.int16)
 
 
+def _weights(fates: Array, measure: Measure) -> Array:
+    """Return the sampling weights. A wait is known only if the spans at both ends were kept."""
+    if measure is Measure.SENT:
+        return fates["send_weight"]
+    if measure in (Measure.QUEUED, Measure.LEFT, Measure.WAIT):
+        heavier = np.maximum(fates["weight"], fates["send_weight"])
+        return np.asarray(heavier * ~fates["is_send_omitted"])
+    return fates["weight"]
+
+
 def cells_of(fates: Table) -> Table:
     rows, parts = fates.rows, []
     for measure in Measure:
@@ -104,8 +121,7 @@ def cells_of(fates: Table) -> Table:
         cells = np.empty(len(at), CELL)
         for field in ("lane", "partition", "queued_s"):
             cells[field] = rows[field][at]
-        weights = rows["send_weight" if measure is Measure.SENT else "weight"]
-        cells["weight"] = weights[at] * rows["count"][at]
+        cells["weight"] = _weights(rows, measure)[at] * rows["count"][at]
         cells["minute"] = np.clip(np.floor(times_s[at] / 60), 0, _NEVER)
         cells["measure"] = measure
         if measure is Measure.WAIT:

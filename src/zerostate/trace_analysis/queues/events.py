@@ -25,6 +25,7 @@ EVENT: Final = np.dtype(
         *((name, "?") for name in ("is_send", "is_link", "is_certain", "has_queue")),
         *((name, "?") for name in ("has_failed", "is_retry", "is_dead_lettered")),
         *(("is_request", "?"), ("outcome", "u1"), ("operation", "<u4")),
+        ("is_partial", "?"),
     ]
 )
 """A send or a delivery; see `MessageColumns`. Fields that `SPAN` also has are those of its span.

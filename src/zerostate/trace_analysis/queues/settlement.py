@@ -51,6 +51,8 @@ class State(IntEnum):
     """It was waiting, but is no longer followed because of `MAX_OPEN_EVENTS`."""
     ABANDONED = 8
     """It waited until its consumer was retired."""
+    UNSAMPLED = 9
+    """It has no final delivery in a partial trace, which would omit a healthy one."""
 
 
 _OPEN_S: Final = {
@@ -63,6 +65,7 @@ _OPEN_S: Final = {
     State.UNCLAIMED: 600,
     State.OVERFLOW: 0,
     State.ABANDONED: 0,
+    State.UNSAMPLED: 3_600,
 }
 """How long after its last event a message may get another delivery."""
 
@@ -76,7 +79,7 @@ FATE: Final = np.dtype(
         *((name, "i4") for name in ("lane", "send", "last", "message")),
         *((name, "i4") for name in ("attempts", "count")),
         *(("partition", "i2"), ("broker", "i2"), ("state", "u1")),
-        *((name, "?") for name in ("is_unmarked", "has_overflow")),
+        *((name, "?") for name in ("is_unmarked", "has_overflow", "is_send_omitted")),
     ],
     align=True,
 )
@@ -87,6 +90,7 @@ FATE: Final = np.dtype(
 as are ``started_s`` and ``ended_s`` without a delivery. It is part of the backlog from
 ``queued_s`` to ``left_s``. ``is_unmarked`` is set if an attempt has failed without saying so,
 and ``has_overflow`` if it belongs to a backlog that is not followed entirely.
+``is_send_omitted`` is set if its send is missing only because the trace is partial.
 """
 
 
@@ -185,6 +189,9 @@ class Settlement:
         fates["message"] = np.where(is_sent, jobs.sends, jobs.firsts)
         fates["count"], fates["weight"] = first["batch_size"], last["weight"]
         fates["send_weight"] = send["weight"] * is_sent
+        fates["is_send_omitted"] = (
+            first["is_partial"] & ~is_sent & (first["other"] != 0)
+        )
         is_recorded = is_sent & (send["partition"] >= 0)
         fates["partition"] = np.where(
             is_recorded, send["partition"], first["partition"]
@@ -213,6 +220,8 @@ class Settlement:
             [State.DEAD_LETTERED, State.WAITING, State.FAILED],
             State.DONE,
         )
+        is_open_ended = (fates["state"] == State.WAITING) & last["is_partial"]
+        fates["state"][is_open_ended] = State.UNSAMPLED
         resent_s = fates["ended_s"].copy()
         is_resend = rows["is_send"][jobs.members]
         np.maximum.at(
@@ -282,7 +291,11 @@ class Settlement:
         fates["due_s"] = fates["queued_s"] = fates["left_s"] = self._due_s(sends)
         fates["started_s"] = fates["ended_s"] = np.nan
         is_claimed = self._pool_of[lanes] >= 0
-        fates["state"] = np.where(is_claimed, State.WAITING, State.UNCLAIMED)
+        fates["state"] = np.select(
+            [~is_claimed, rows["is_partial"][sends]],
+            [State.UNCLAIMED, State.UNSAMPLED],
+            State.WAITING,
+        )
         return fates
 
     def _judge_pending(self, fates: Array) -> None:

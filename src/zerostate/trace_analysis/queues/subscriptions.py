@@ -79,7 +79,8 @@ def updated(
     examples, _ = combine(jobs.sends, jobs.codes)
     is_shared = is_sent & (np.bincount(jobs.sends[examples] + 1)[jobs.sends + 1] > 1)
     sent, shared = (np.bincount(jobs.codes, each) for each in (is_sent, is_shared))
-    counts, matched = np.bincount(jobs.codes), Counter[Lane]()
+    counts = np.bincount(jobs.codes, ~fates["is_send_omitted"])
+    matched = Counter[Lane]()
     for code in np.flatnonzero(sent).tolist():
         queue = lanes[code].queue
         matched[queue] = max(matched[queue], int(sent[code]))

@@ -1,0 +1,53 @@
+"""The figures of queues whose producers and consumers keep failed work that was not sampled."""
+
+from kit.stack.partial_traces import PARTIAL
+from kit.stack.queues import Messages, figures_of, gaps_of, only
+
+
+def _healthy():
+    return Messages().flow(range(0, 200, 10))
+
+
+def test_send_of_a_partial_trace_is_neither_waiting_nor_unknown():
+    spans = _healthy()
+    for at_s in (95, 300, 310):
+        spans.send(at_s, trace_state=PARTIAL)
+
+    row = only(spans)
+
+    assert figures_of(row) == {"sent": 23, "done": 20}
+    assert (gaps_of(row), row["estimated"]) == ([], True)
+
+
+def test_failed_delivery_of_a_partial_trace_has_no_untraced_send():
+    spans = _healthy()
+    for at_s in range(5, 100, 10):
+        message = spans.send(at_s, trace_state=PARTIAL, is_exported=False)
+        spans.deliver(message, at_s + 1, error="broken")
+
+    row = only(spans)
+
+    assert figures_of(row) == {"sent": 20, "done": 20, "failed": 10}
+    assert (row["untracedSends"], gaps_of(row)) == (0, [])
+
+
+def test_retry_that_a_partial_trace_omits_is_not_waiting():
+    spans = _healthy()
+    message = spans.send(300, trace_state=PARTIAL, is_exported=False)
+    spans.deliver(message, 301, error="broken", facts={"celery.state": "RETRY"})
+
+    assert figures_of(only(spans)) == {"sent": 20, "done": 20}
+
+
+def test_wait_of_a_kept_delivery_has_the_weight_of_its_sampled_send():
+    spans = Messages()
+    for at_s in range(0, 100, 10):
+        spans.deliver(spans.send(at_s, weight=8), at_s + 0.1)
+    for at_s in range(100, 300, 10):
+        message = spans.send(at_s, weight=8)
+        spans.deliver(message, at_s + 5, error="broken", trace_state="ot=th:0")
+
+    row = only(spans)
+
+    assert row["failed"] == 20
+    assert row["waitP50Nano"] > 4 * 10**9
