@@ -71,12 +71,14 @@ def tree_rows(trace: Trace) -> Iterator[TreeRow]:
     seen: set[int] = set()
     for root in trace.roots():
         yield from _subtree(root, children, seen, "", "")
-    unshared = trace.unshared_parents()
+    unshared, is_partial = trace.unshared_parents(), trace.is_partial
     for missing in trace.missing_parents():
         if missing in unshared:
             peer_id = one_line(unshared[missing])
             text = f"parent {missing}: peer {peer_id} does not share this span"
             yield TreeRow("", text, is_error=False)
+        elif is_partial:
+            yield TreeRow("", f"parent {missing}: not sampled", is_error=False)
         else:
             yield TreeRow(
                 "",

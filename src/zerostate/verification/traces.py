@@ -8,6 +8,7 @@ from typing import Final
 
 from zerostate.errors import QueryError
 from zerostate.semconv import attributes as attr
+from zerostate.trace_analysis.reading.partial_traces import is_partial
 from zerostate.trace_analysis.reading.service_names import service_names
 
 AttributeValue = (
@@ -61,6 +62,9 @@ class TraceSpan:
     scope: str = ""
     """The name of the instrumentation."""
 
+    is_partial: bool = False
+    """Whether it was kept for its outcome, although its trace was not sampled."""
+
 
 @dataclass(frozen=True, slots=True)
 class Trace:
@@ -68,6 +72,11 @@ class Trace:
 
     trace_id: str
     spans: tuple[TraceSpan, ...]
+
+    @property
+    def is_partial(self) -> bool:
+        """Whether it lacks the healthy work of some processes by design."""
+        return any(span.is_partial for span in self.spans)
 
     def roots(self) -> list[TraceSpan]:
         return [span for span in self.spans if span.parent_span_id is None]
@@ -167,6 +176,7 @@ def _span(
         attributes=_attributes(raw),
         resource=resource,
         scope=scope,
+        is_partial=is_partial(str(raw.get("traceState", ""))),
         events=tuple(
             _event(event) for event in map(_dict, _list(raw.get("events", [])))
         ),

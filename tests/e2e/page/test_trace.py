@@ -18,6 +18,7 @@ from kit.page.spans import (
     send,
 )
 from kit.processes.stack import StackProcess
+from kit.stack.partial_traces import PARTIAL, with_state
 from kit.stack.spans import of_service, span, span_id
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e]
@@ -266,3 +267,17 @@ def test_trace_distinguishes_reported_and_unshared_spans(
     row(page, "guild.join").click()
     expect(page.get_by_test_id("reported-by")).to_contain_text("12D3KooWBob")
     expect(page.get_by_test_id("reported-by")).to_contain_text("5 s ahead")
+
+
+def test_partial_trace_says_that_it_was_not_sampled(
+    page: Page, ui: str, stack: StackProcess
+) -> None:
+    trace = 0x2930
+    failed = span(trace, 2, "charge", parent=1, error=True)
+    send(stack, of_service("page-partial", with_state(failed, PARTIAL)))
+    page.goto(f"{ui}/trace/{trace:032x}")
+
+    expect(page.get_by_test_id("partial-trace")).to_contain_text("was not sampled")
+    expect(page.get_by_test_id("missing-parent-row")).to_contain_text("Not sampled")
+    expect(page.locator(".trace-head")).not_to_contain_text("Orphans")
+    expect(page.locator(".trace-head")).not_to_contain_text("Root span missing")

@@ -27,6 +27,10 @@ from zerostate.stack.api.native.schemas import Logs
 MAX_PRINTED_TASKS: Final = 1000
 """Size of a job above which only its summary is printed; a task has about 30 spans."""
 
+_PARTIAL_NOTE: Final = (
+    "This trace was not sampled, so it has only the work that failed or was slow."
+)
+
 
 async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
     """Print a trace and its linked traces, and return the exit code.
@@ -64,6 +68,7 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
         print_json(
             {
                 "trace_id": trace.trace_id,
+                "is_partial": trace.is_partial,
                 "error_origin": origin,
                 "job_summary": findings and findings.get("jobSummary"),
                 "findings": findings["findings"]
@@ -84,6 +89,8 @@ async def show_trace(trace_id: str, *, url: str, as_json: bool = False) -> int:
         shows_critical_path=True,
     )
     print_lines((line, False) for line in title_lines(trace))
+    if trace.is_partial:
+        print_lines([(_PARTIAL_NOTE, False)])
     if origin:
         print_lines([(origin_line(origin), True)])
     lines = trace_finding_lines(findings)

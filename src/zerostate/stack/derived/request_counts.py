@@ -69,6 +69,8 @@ class Inference(IntFlag):
     """A proxy in the same environment counts it too."""
     IMPLIED_CONSUMER = 32
     """It processes messages, but was recorded as a client or server span."""
+    OMITTED_CALLER = 64
+    """Its trace is partial and lacks its parent, so a proxy may have forwarded it."""
 
 
 class Key(NamedTuple):
@@ -166,6 +168,10 @@ class RequestCounts:
         at, *columns = table.compress(is_counted[table[0]], axis=1)
         _, _, _, views, _, _ = columns
         rows = spans.rows.take(at)
+        # The outcome of a call is known only if the spans at both ends were kept.
+        is_served = (views == View.CALL) & (spans.column("kind")[at] == Kind.SERVER)
+        callers = spans.rows["weight"][requests.parents[at]] * is_served
+        rows["weight"] = np.maximum(rows["weight"], callers)
         # Nobody waits for the rest of an abandoned operation.
         timed = np.where(requests.is_abandoned[at], requests.entries[at], at)
         times_ns = np.round(_times_s(spans, requests)[timed] * NS_PER_S)
@@ -423,6 +429,9 @@ def _inferences(requests: RequestColumns, at: Array, views: Array) -> Array:
         Inference.IMPLIED_FAILURE: is_implied[at] | (is_call & is_implied[parents]),
         Inference.BORROWED_NAME: spans.column("has_borrowed_name", bool)[at] & ~is_call,
         Inference.FORWARDED: requests.is_forwarded[at] & (own == callers) & ~is_call,
+        Inference.OMITTED_CALLER: (requests.lacks_parent & spans.rows["is_partial"])[at]
+        & (spans.column("kind")[at] == Kind.SERVER)
+        & ~is_call,
         Inference.IMPLIED_CONSUMER: requests.messages.is_worker[at]
         & (spans.column("recorded_kind")[at] != Kind.CONSUMER),
     }

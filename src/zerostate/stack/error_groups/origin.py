@@ -60,6 +60,7 @@ from zerostate.trace_analysis.reading.call_status import (
     exception_type_of,
     status_of,
 )
+from zerostate.trace_analysis.reading.partial_traces import is_partial
 from zerostate.trace_analysis.reading.tables import conventions as keys
 from zerostate.trace_analysis.reading.tables.conventions import first_text
 from zerostate.trace_analysis.runs.call_sites import stack_of
@@ -259,7 +260,8 @@ class ErrorDiagnoser:
         is_call, callee = origin.kind == SpanKind.CLIENT, _callee(origin, spans)
         status = status_of(attributes)
         if is_call and not callee and status.fault is Fault.NO_RESPONSE:
-            orphaned = _orphaned_services(origin, spans)
+            is_whole = not is_partial(span.trace_state)
+            orphaned = _orphaned_services(origin, spans) if is_whole else set()
             peer = await self._peer(origin, attributes, orphaned)
             service = peer or _UNKNOWN_PEER
             headline = f"No response from {service} to {origin.service}{note}"

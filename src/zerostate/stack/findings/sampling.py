@@ -51,8 +51,10 @@ def _choose(requests: Array, size: float) -> Array:
     np.maximum.at(shares, traces, 1 / sizes[operations])
     probabilities = np.minimum(shares * size / shares.sum(), 1)
     is_drawn = hashes / 2**64 < probabilities
+    lightest = np.full(len(hashes), np.inf)
+    np.minimum.at(lightest, traces, requests["weight"])
     weights = np.zeros(len(hashes))
-    weights[is_drawn] = requests["weight"][examples][is_drawn] / probabilities[is_drawn]
+    weights[is_drawn] = lightest[is_drawn] / probabilities[is_drawn]
 
     times_s = np.where(requests["is_open_ended"], 0, requests["request_time_s"])
     slowest = largest_of(operations, times_s)

@@ -103,7 +103,7 @@ class StoredFindings(MinuteDigests[Array, Tally, _Digest]):
         # A trace with requests in two minutes may have been chosen in both.
         return {
             minute: Tally.sum(
-                traces.pop(key).tally.weighted(weight)
+                traces.pop(key).weighted(weight)
                 for key, weight in own.items()
                 if key in traces
             )

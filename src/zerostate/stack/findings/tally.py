@@ -11,6 +11,7 @@ from zerostate.stack.findings.schemas import Finding
 from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import Trace
+from zerostate.stack.store.model.sampling_weight import weight_of
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.trace_analysis.reading.requests import Work
 
@@ -104,18 +105,24 @@ class StoredTally(NamedTuple):
 
 
 class TraceTally(NamedTuple):
-    """The tally of one trace, with a weight of 1.
+    """The tally of one trace, with the sampling weights that its spans record.
 
     Attributes:
         first_ns: The earliest span start time.
         last_ns: The latest span start time.
         expires_ns: When missing spans become a finding.
+        weight: The least of those weights, which is that of the trace.
     """
 
     tally: Tally
     first_ns: int
     last_ns: int
     expires_ns: float
+    weight: float
+
+    def weighted(self, weight: float) -> Tally:
+        """Return the tally, given a weight of the trace that includes the recorded one."""
+        return self.tally.weighted(weight / self.weight)
 
 
 def tally_of(trace: Trace, now_ns: int) -> TraceTally:
@@ -128,16 +135,23 @@ def tally_of(trace: Trace, now_ns: int) -> TraceTally:
     distinct = {(entries[f.spans[0]], f.kind, f.subject): f for f in reversed(findings)}
     starts_ns = [row.span.start_ns for row in analysed.rows]
     first_ns = min(starts_ns)
-    requests = Counter(
-        (services[index], request.operation)
-        for index, request in analysed.tree.requests.by_entry.items()
-        if request.work is not Work.BACKGROUND
-    )
+    # Slow work may be kept more often than healthy work, also within one trace.
+    weights = [weight_of(row.span.trace_state) for row in analysed.rows]
+    requests = defaultdict[tuple[Service, str], list[float]](list)
+    for index, request in analysed.tree.requests.by_entry.items():
+        if request.work is not Work.BACKGROUND:
+            requests[services[index], request.operation].append(weights[index])
     tally = Tally(
         [(tuple(sorted(set(services))), 1)],
-        [RequestTally(*key, count, count) for key, count in requests.items()],
+        [RequestTally(*key, len(own), sum(own)) for key, own in requests.items()],
         [
-            Problem(services[entry], analysed.finding_json(finding), 1, 1, [first_ns])
+            Problem(
+                services[entry],
+                analysed.finding_json(finding),
+                1,
+                weights[entry],
+                [first_ns],
+            )
             for (entry, _, _), finding in distinct.items()
         ],
     )
@@ -147,7 +161,7 @@ def tally_of(trace: Trace, now_ns: int) -> TraceTally:
     )
     is_pending = has_orphans and now_ns < analysed.settled_ns
     expires_ns = analysed.settled_ns if is_pending else math.inf
-    return TraceTally(tally, first_ns, max(starts_ns), expires_ns)
+    return TraceTally(tally, first_ns, max(starts_ns), expires_ns, min(weights))
 
 
 def _combined(members: Sequence[Problem]) -> Problem:

@@ -10,6 +10,7 @@ from zerostate.stack.store.model.shared_ids import separate_shared_ids
 from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.findings.detectors import find_problems
 from zerostate.trace_analysis.findings.finding import Finding
+from zerostate.trace_analysis.reading.partial_traces import is_partial
 from zerostate.trace_analysis.reading.requests import AnalysedSpan
 from zerostate.trace_analysis.reading.timed_spans import TimedSpan
 from zerostate.trace_analysis.timing.clock_skew import host_of
@@ -64,7 +65,15 @@ class AnalysedTrace(NamedTuple):
         return cls(rows, [services[id(row.origin)] for row in rows], tree)
 
     def findings(self, now_ns: int) -> list[Finding]:
-        return find_problems(self.tree, is_settled=now_ns >= self.settled_ns)
+        return find_problems(self.tree, is_settled=self.must_be_whole(now_ns))
+
+    def must_be_whole(self, now_ns: int) -> bool:
+        """Return whether a span that is missing by now was lost."""
+        return now_ns >= self.settled_ns and not self.is_partial
+
+    @property
+    def is_partial(self) -> bool:
+        return any(is_partial(row.span.trace_state) for row in self.rows)
 
     @property
     def settled_ns(self) -> int:

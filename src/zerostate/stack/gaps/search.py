@@ -157,7 +157,7 @@ class GapSearch:
                 for index, each in enumerate(analysed.services)
                 if each[:2] == service[:2]
             }
-            seen.add_trace(tree, own, is_settled=self._now_ns >= analysed.settled_ns)
+            seen.add_trace(tree, own, is_settled=analysed.must_be_whole(self._now_ns))
             entries = sorted(own & tree.requests.by_entry.keys())
             for entry in entries:
                 seen.add_resource(dict(analysed.rows[entry].origin.resource.attributes))

@@ -1,7 +1,7 @@
 """The figures of services, endpoints and calls, from the histograms of their requests."""
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple, final
 
@@ -134,7 +134,7 @@ class RequestFigures:
             lane = attempts.lanes[code]
             self._repeated[lane.name, lane.service, lane.namespace][outcome] += weight
         histograms = list(map(Histogram.with_factors, counts.histograms()))
-        for each in with_retries(histograms, attempts):
+        for each in with_retries(_with_omitted_proxies(histograms), attempts):
             key = each.key
             if key.views == View.CALL and key.kind == SpanKind.CLIENT:
                 self._unserved[key.service, key.namespace, key.name].append(each)
@@ -239,6 +239,28 @@ class RequestFigures:
             edge.server_namespace,
         ) in self._calls
         return Outcomes(failed, min(rejected, total - failed), is_estimate)
+
+
+def _with_omitted_proxies(histograms: Sequence[Histogram]) -> list[Histogram]:
+    """Mark the requests of partial traces as forwarded, if most others of their service are.
+
+    The weights of the proxy's sampled requests already include them.
+    """
+    balances = defaultdict[Service, float](float)
+    for _, key, durations, _ in histograms:
+        is_request = key.views != View.CALL and key.kind == SpanKind.SERVER
+        if is_request and not (
+            key.inferences & Inference.OMITTED_CALLER or is_health_check(key.name)
+        ):
+            sign = 1 if key.inferences & Inference.FORWARDED else -1
+            balances[key.identity] += sign * durations.weight
+
+    def marked(key: Key) -> Key:
+        if key.inferences & Inference.OMITTED_CALLER and balances[key.identity] > 0:
+            return key._replace(inferences=key.inferences | Inference.FORWARDED.value)
+        return key
+
+    return [each._replace(key=marked(each.key)) for each in histograms]
 
 
 def _metrics(histogram: Histogram) -> RequestMetrics:

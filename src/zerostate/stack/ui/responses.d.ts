@@ -1135,6 +1135,7 @@ export interface OutlineSummaries {
   hasMessages?: boolean;
   /** `true` if the trace sends or consumes a message */
   hasQueueSpans?: boolean;
+  isPartial?: boolean;
   profiledSpanIds?: string[];
   tokens?: TokenUsage;
   /** `true` if the trace is too large for the fields that are derived from attributes */

@@ -38,7 +38,7 @@ def summary_fields(trace: Trace) -> OutlineSummaries:
     templates: dict[str, int] = {}
     waits_ns: dict[str, int] = {}
     template_ids: dict[tuple[str, str], int] = {}
-    rows, _, tree = AnalysedTrace.of(trace)
+    rows, _, tree = analysed = AnalysedTrace.of(trace)
     spans = [row.span for row in rows]
     ids: dict[object, str] = {at: span.span_id.hex() for at, span in enumerate(spans)}
     all_attributes = [span.attributes for span in tree.spans]
@@ -76,6 +76,7 @@ def summary_fields(trace: Trace) -> OutlineSummaries:
         "queueWaitsNs": waits_ns,
         "hasMessages": has_messages,
         "hasQueueSpans": has_queue_spans,
+        "isPartial": analysed.is_partial,
         "profiledSpanIds": [span.span_id.hex() for span in spans if _has_profile(span)],
     }
     if title:

@@ -43,6 +43,7 @@ class OutlineSummaries(TypedDict, total=False):
     queueWaitsNs: dict[str, int]
     hasMessages: bool
     hasQueueSpans: bool
+    isPartial: bool
     profiledSpanIds: list[str]
     tokens: TokenUsage
     summariesOmitted: bool

@@ -263,17 +263,11 @@ function processLine(resource) {
  */
 function parentLink(trace, parentId, onSelect) {
   const parent = trace.bySpanId.get(parentId);
-  if (!parent)
-    return h(
-      "span",
-      { class: "absent" },
-      h("span", { class: "mono" }, parentId),
-      trace.roots.some(
-        (root) => root.type === "missing" && root.isUnshared && root.spanId === parentId,
-      )
-        ? " (not shared)"
-        : " (missing)",
-    );
+  if (!parent) {
+    const top = trace.roots.find((root) => root.spanId === parentId);
+    const absence = top?.type === "missing" ? top.absence : "missing";
+    return h("span", { class: "absent" }, h("span", { class: "mono" }, parentId), ` (${absence})`);
+  }
   const button = h("button", { type: "button", class: "link", onclick: () => onSelect(parentId) });
   button.append(untrustedName(parent.name));
   return button;

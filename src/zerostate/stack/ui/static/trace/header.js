@@ -65,11 +65,22 @@ export function head(traceContext) {
     { class: "trace-head", "data-trace-id": trace.traceId },
     h("div", { class: "head-top" }, named, facts(trace, root), detailsToggle()),
     errorSummary(traceContext),
+    partialNote(trace),
     criticalPathSummary(traceContext),
     traceFindings(trace.traceId, traceContext.page.signal),
     reporters(traceContext),
     clocks(traceContext),
     linkedTraces(traceContext),
+  );
+}
+
+/** @param {Trace} trace */
+function partialNote(trace) {
+  if (!trace.isPartial) return null;
+  return h(
+    "p",
+    { class: "where", "data-testid": "partial-trace" },
+    "This trace was not sampled, so it has only the work that failed or was slow.",
   );
 }
 
@@ -149,7 +160,7 @@ function heading(trace, root) {
     title,
     statusMark(trace.title),
     root && untrustedText(titleService(trace.title, root.service), "title-service"),
-    !hasRoot && h("span", { class: "mark orphan" }, "Root span missing"),
+    !hasRoot && !trace.isPartial && h("span", { class: "mark orphan" }, "Root span missing"),
   );
 }
 

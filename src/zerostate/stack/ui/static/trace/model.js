@@ -38,7 +38,7 @@ const ID_DIGITS = 16;
  * @property {"missing"} type
  * @property {number} key
  * @property {string} spanId
- * @property {boolean} isUnshared Whether another peer withholds it.
+ * @property {Absence} absence
  * @property {number} offsetNs Offset of its first child.
  * @property {number} durationNs Extends to the end of its last child.
  * @property {0} depth
@@ -54,6 +54,7 @@ const ID_DIGITS = 16;
  * @property {Span[]} folds
  * @property {Outline["tokens"]} tokens
  * @property {Outline["title"]} title
+ * @property {boolean} isPartial Whether it was not sampled, and has only failed or slow work.
  * @property {boolean} hasMessages
  * @property {boolean} hasQueueSpans Whether it sends or consumes a message.
  * @property {Set<string>} profiledSpanIds The spans that have stack samples.
@@ -69,6 +70,8 @@ const ID_DIGITS = 16;
  * @property {Span[]} unfinished Spans that have not been exported.
  * @property {SkewedClock[]} clocks Skewed clocks.
  * @property {boolean} isUnadjusted Whether clock skew adjustment is disabled.
+ *
+ * @typedef {"missing" | "not shared" | "not sampled"} Absence Why a trace lacks a parent.
  *
  * @typedef {{node: TreeNode, expanded: boolean}} Row
  */
@@ -96,10 +99,12 @@ export function buildTrace(outline, { isUnadjusted = false } = {}) {
     const job = bySpanId.get(spanId);
     if (job) job.recordedWaitNs = waitNs;
   }
+  const unshared = new Set(outline.unshared);
+  const usualAbsence = outline.isPartial ? "not sampled" : "missing";
   const { roots, orphanCount } = linkParents(
     spans,
     bySpanId,
-    new Set(outline.unshared),
+    (parentId) => (unshared.has(parentId) ? "not shared" : usualAbsence),
     outline.duplicates ?? {},
   );
   const preOrder = rowsOf(roots, new Set()).map(({ node }) => node);
@@ -112,6 +117,7 @@ export function buildTrace(outline, { isUnadjusted = false } = {}) {
     tokens: outline.tokens,
     title: outline.title,
     profiledSpanIds: new Set(outline.profiledSpanIds),
+    isPartial: Boolean(outline.isPartial),
     hasMessages: Boolean(outline.hasMessages),
     hasQueueSpans: Boolean(outline.hasQueueSpans),
     summariesOmitted: Boolean(outline.summariesOmitted),
@@ -189,11 +195,11 @@ function byStart(a, b) {
  *
  * @param {Span[]} spans Ordered by start.
  * @param {Map<string, Span>} bySpanId
- * @param {Set<string>} unshared IDs of the parents that are expected to be missing.
+ * @param {(parentId: string) => Absence} absenceOf
  * @param {Record<string, string>} duplicates
  * @returns {{roots: TreeNode[], orphanCount: number}}
  */
-function linkParents(spans, bySpanId, unshared, duplicates) {
+function linkParents(spans, bySpanId, absenceOf, duplicates) {
   /** @type {TreeNode[]} */
   const roots = [];
   /** @type {Map<string, MissingParent>} */
@@ -211,11 +217,11 @@ function linkParents(spans, bySpanId, unshared, duplicates) {
     } else if (parent || !span.parentSpanId) {
       roots.push(span);
     } else {
-      const isUnshared = unshared.has(span.parentSpanId);
-      if (!isUnshared) orphanCount += 1;
+      const absence = absenceOf(span.parentSpanId);
+      if (absence === "missing") orphanCount += 1;
       let placeholder = missing.get(span.parentSpanId);
       if (!placeholder) {
-        placeholder = missingParent(span, spans.length + missing.size, isUnshared);
+        placeholder = missingParent(span, spans.length + missing.size, absence);
         missing.set(span.parentSpanId, placeholder);
         roots.push(placeholder);
       }
@@ -234,15 +240,15 @@ function linkParents(spans, bySpanId, unshared, duplicates) {
 /**
  * @param {Span} orphan The first child.
  * @param {number} key
- * @param {boolean} isUnshared
+ * @param {Absence} absence
  * @returns {MissingParent}
  */
-function missingParent(orphan, key, isUnshared) {
+function missingParent(orphan, key, absence) {
   return {
     type: "missing",
     key,
     spanId: orphan.parentSpanId,
-    isUnshared,
+    absence,
     offsetNs: orphan.offsetNs,
     durationNs: 0,
     depth: 0,

@@ -24,9 +24,15 @@ const LABEL_GAP_PX = 8;
 /** A queue wait that fills this share of the track has space for its label. */
 const LABELLED_WAIT = 0.3;
 
-const MISSING = "Span not received: it has not been exported yet, or its process crashed.";
-
-const UNSHARED = "The peer that sent this message does not share this span.";
+/** The name and the explanation of a placeholder, by the reason for its absence. */
+const ABSENCES = {
+  missing: [
+    "Missing parent",
+    "Span not received: it has not been exported yet, or its process crashed.",
+  ],
+  "not shared": ["Not shared", "The peer that sent this message does not share this span."],
+  "not sampled": ["Not sampled", "Its process did not keep this span."],
+};
 
 /** @typedef {{viewport: Viewport, durationNs: number, path: Segment[] | undefined, pathNs?: number}} Scale */
 
@@ -232,7 +238,7 @@ function foldText({ children }) {
 
 /** @param {MissingParent} node */
 export function missingRow(node) {
-  const reason = node.isUnshared ? UNSHARED : MISSING;
+  const [name, reason] = ABSENCES[node.absence];
   return h(
     "div",
     {
@@ -248,7 +254,7 @@ export function missingRow(node) {
       { class: "cell name", role: "gridcell" },
       toggle(),
       h("i", { class: "stripe" }),
-      h("span", { class: "span-name" }, node.isUnshared ? "Not shared" : "Missing parent"),
+      h("span", { class: "span-name" }, name),
       h("span", { class: "mono span-id" }, node.spanId),
     ),
     h(
