@@ -23,7 +23,7 @@ from zerostate.trace_analysis.incidents.shared.thresholds import (
     STEP_S,
 )
 from zerostate.trace_analysis.reading.columns.arrays import combine, encode
-from zerostate.trace_analysis.reading.columns.spans import Array
+from zerostate.trace_analysis.reading.columns.spans import Array, find
 
 MAX_TRACES: Final = 200
 """A query for this many trace ids fits into the URL that a reverse proxy accepts."""
@@ -147,17 +147,21 @@ class ImpactCounter:
             is_beside &= users.is_job & (is_user | ~is_retried)
         else:
             is_beside &= is_user
+        sampling_weights = self._sampling_weights(fault, keys)
+        weights = sampling_weights * users.batch_sizes
         return Affected(
-            operations=self._operations(is_user, is_affected, has_failed, is_during),
-            requests=self._weight(is_counted),
-            failed=self._weight(is_counted & has_failed),
+            operations=self._operations(
+                weights, is_user, is_affected, has_failed, is_during
+            ),
+            requests=float(weights[is_counted].sum()),
+            failed=float(weights[is_counted & has_failed].sum()),
             served=self._weight(is_beside),
             is_estimate=bool(
-                is_uncertain or rows["weight"][is_counted].max(initial=1) > 1
+                is_uncertain or sampling_weights[is_counted].max(initial=1) > 1
             ),
             failed_traces=rows["trace_low"][is_counted & has_failed],
-            jobs=self._weight(is_counted & users.is_job),
-            failed_jobs=self._weight(is_counted & has_failed & users.is_job),
+            jobs=float(weights[is_counted & users.is_job].sum()),
+            failed_jobs=float(weights[is_counted & has_failed & users.is_job].sum()),
         )
 
     @property
@@ -166,6 +170,25 @@ class ImpactCounter:
 
     def _weight(self, is_counted: Array) -> float:
         return float(self._weights[is_counted].sum())
+
+    def _sampling_weights(self, fault: Fault, keys: Array) -> Array:
+        """Return the weights, with that of its evidence for each affected user request.
+
+        `keys` are the abnormal requests. One that is always kept counts once, because it stands
+        in for its entry point in a partial trace. A slow transit shows only in sampled traces.
+        """
+        users, own = self._users, self._rows["weight"]
+        if not self._timeline.has_partial_traces:
+            return own
+        evidence = own.copy()
+        for each in fault.counted:
+            if each.series.signal is Signal.TRANSIT:
+                at = find(self._rows["request"], each.rows["request"])
+                evidence[at[at >= 0]] = each.rows["weight"][at >= 0]
+        at = users.find(keys)
+        lightest = np.where(self._rows["request_failed"], own, np.inf)
+        np.minimum.at(lightest, users.entries[at], evidence[at])
+        return np.where(np.isinf(lightest), own, lightest)
 
     def _abnormal_requests(self, fault: Fault) -> Array:
         """Return the keys of the requests that a fault slowed or failed, or whose message it delayed."""
@@ -338,13 +361,22 @@ class ImpactCounter:
         return np.isin(services, services[is_marked])
 
     def _operations(
-        self, is_user: Array, is_affected: Array, has_failed: Array, is_during: Array
+        self,
+        weights: Array,
+        is_user: Array,
+        is_affected: Array,
+        has_failed: Array,
+        is_during: Array,
     ) -> list[OperationImpact]:
         naming = self._users.naming_series
         examples, groups = combine(self._rows["series"], naming, is_user)
         affected, failed, total = (
-            np.bincount(groups, self._weights * each).round().astype(int).tolist()
-            for each in (is_affected, has_failed, is_during)
+            np.bincount(groups, each).round().astype(int).tolist()
+            for each in (
+                weights * is_affected,
+                weights * has_failed,
+                self._weights * is_during,
+            )
         )
         at = np.flatnonzero(is_affected)
         at = at[np.argsort(self._rows["request_start_s"][at], kind="stable")]
@@ -353,7 +385,7 @@ class ImpactCounter:
             series = self._timeline.series[self._rows["series"][examples[group]]]
             name = self._timeline.series[naming[examples[group]]].operation
             is_entry = bool(is_user[examples[group]])
-            counts = affected[group], failed[group], total[group]
+            counts = affected[group], failed[group], max(total[group], affected[group])
             own = at[groups[at] == group]
             traces = self._rows["trace_low"][own]
             times_s = self._rows["request_time_s"][own[~has_failed[own]]]

@@ -62,7 +62,14 @@ class Symptom:
     @property
     def is_unanswered(self) -> bool:
         """Whether most of these calls went to a traced service that recorded no span for them."""
-        return self.series.signal is Signal.TRANSIT and median(self.rows["callee"]) < 0
+        if self.series.signal is not Signal.TRANSIT:
+            return False
+        # A partial trace omits a callee that is healthy, but not one that takes long.
+        is_evidence = ~self.rows["is_partial"]
+        if not is_evidence.any():
+            is_evidence = self.rows["step_s"] >= STALL_S
+        callees = self.rows["callee"][is_evidence]
+        return len(callees) > 0 and median(callees) < 0
 
     @property
     def is_background(self) -> bool:

@@ -72,7 +72,7 @@ CHARGE: Final = np.dtype(
             for name in ("is_background", "lacks_caller", "is_named_by_callee")
         ),
         *((name, "?") for name in ("is_resend", "is_dead_letter", "is_scheduled")),
-        *(("due_in_s", "f4"), ("partition", "i2")),
+        *(("due_in_s", "f4"), ("partition", "i2"), ("is_partial", "?")),
     ],
     align=True,
 )
@@ -83,7 +83,8 @@ or 0. ``span``, ``start_s``, ``step_s`` and ``label`` describe the step that fai
 of the time. ``callee`` is the origin of the other side, or -1. ``failed`` is set only where
 a failure originated, and ``has_error`` also where a call passed one on or was retried.
 ``has_failed_span`` includes the rejections that the request handled. ``time_s`` counts
-concurrent calls once. ``is_background`` marks the rows of work that is no request.
+concurrent calls once. ``is_background`` marks the rows of work that is no request. With
+``is_partial``, the trace lacks the healthy work of other processes, so a missing span proves nothing.
 
 Each request has exactly one row of `Signal.OWN`. There, ``rejected`` is set where a
 rejection originated, ``is_orphan`` if an inner span lacks its parent, ``is_job`` for a root

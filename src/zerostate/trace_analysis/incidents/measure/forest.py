@@ -383,7 +383,7 @@ class _Forest:
         """Create a `CHARGE` row for each span index in `at`; the caller fills in time and failure."""
         spans, request = self.rows, self.request[at]
         rows = np.zeros(len(at), CHARGE)
-        for name in ("trace_high", "trace_low", "start_s"):
+        for name in ("trace_high", "trace_low", "start_s", "is_partial"):
             rows[name] = spans[name][at]
         rows["span"], rows["request"] = spans["key"][at], spans["key"][request]
         caller = spans["key"][self.request[self.parent[request]]]

@@ -57,7 +57,7 @@ def with_queue_cells(
     summary = Summary.join(list(minutes.values()))
     is_replaced = summary.has_signal(Signal.QUEUE, Signal.RECEIPT)
     others = summary.cells[~is_replaced[summary.cells["series"]]]
-    rows, delays_s = _when_due(summary)
+    rows, delays_s = _when_due(_without_partial_ends(summary))
     times_s = rows["start_s"] + rows["delay_s"]
     order = np.lexsort((rows["span"], times_s))
     rows, times_s = rows.take(order), times_s[order]
@@ -109,6 +109,21 @@ def with_queue_cells(
     starts_s = np.concatenate([summary.messages["start_s"], cells["start_s"], replaced])
     numbers = set(np.unique(starts_s // 60).tolist())
     return {number: each for number, each in complete.split(60) if number in numbers}
+
+
+def _without_partial_ends(summary: Summary) -> Summary:
+    """Drop the sends and receipts of partial traces whose other end is not nearby."""
+    rows = summary.messages
+    is_partial = rows["weight"] < 0
+    if not is_partial.any():
+        return summary
+    is_sent = summary.has_signal(Signal.QUEUE)[rows["series"]]
+    sent, receipts = rows[is_sent], rows[~is_sent]
+    sent_s = np.append(sent["start_s"], -np.inf)[find(sent["span"], receipts["span"])]
+    paired = receipts["span"][receipts["start_s"] - sent_s <= MAX_WAIT_S]
+    rows = rows[~is_partial | np.isin(rows["span"], paired)]
+    rows["weight"] = np.abs(rows["weight"])
+    return summary._replace(messages=rows)
 
 
 def _when_due(summary: Summary) -> tuple[Array, Array]:

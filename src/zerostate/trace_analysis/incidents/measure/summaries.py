@@ -79,6 +79,7 @@ MESSAGE: Final = np.dtype(
 
 The message is sent or received ``delay_s`` after ``start_s``, the start of its request.
 If ``request`` is `DUE`, the row instead has the time at which the message is due.
+A negative ``weight`` marks a row of a partial trace, which spares the stored form a field.
 """
 
 DUE: Final = 0
@@ -265,6 +266,7 @@ def summarise(charges: Charges) -> Summary:
     messages = np.zeros(np.count_nonzero(is_message), MESSAGE)
     for name in set(MESSAGE.names or ()) - {"delay_s"}:
         messages[name] = rows[name][is_message]
+    messages["weight"][rows["is_partial"][is_message]] *= -1
     messages["delay_s"] = messages["start_s"] - rows["request_start_s"][is_message]
     messages["start_s"] = rows["request_start_s"][is_message]
     is_scheduled = rows["is_scheduled"][is_message]

@@ -94,6 +94,7 @@ class Timeline:
         end_s: The time up to which the rows are complete.
         sources: The code of each series of the charges.
         peers: The names of the peers of a network, by id.
+        has_partial_traces: Whether processes keep failed and slow work that was not sampled.
     """
 
     def __init__(self, charges: Charges, *, is_continuous: bool = True) -> None:
@@ -161,14 +162,8 @@ class Timeline:
         rows["is_scheduled"] = delays_s[order] > 0
         self._bounds = np.searchsorted(codes[order], np.arange(len(self.series) + 1))
         self.end_s = float(charges.rows["start_s"].max(initial=0))
-        transits = self.of_signal(Signal.TRANSIT)
-        unanswered = transits[rows["callee"][transits] < 0]
-        rows["time_s"][unanswered] = np.nan
-        if len(running := np.flatnonzero(is_running(rows))):
-            at = find(rows["span"][unanswered], rows["caller"][running])
-            rows["caller"][running] = np.append(
-                rows["request"][unanswered], np.uint64(0)
-            )[at]
+        self.has_partial_traces = bool(rows["is_partial"].any())
+        self._join_calls()
         self._join_messages(delays_s[order])
 
     def covered_by(self, track: Track) -> Mapping[int, Series]:
@@ -250,6 +245,30 @@ class Timeline:
         found: Array = self.requests[at[self._request_keys[at] == keys]]
         return self.rows.take(found)
 
+    def _join_calls(self) -> None:
+        rows, transits = self.rows, self.of_signal(Signal.TRANSIT)
+        unanswered = transits[rows["callee"][transits] < 0]
+        rows["time_s"][unanswered] = np.nan
+        if len(running := np.flatnonzero(is_running(rows))):
+            at = find(rows["span"][unanswered], rows["caller"][running])
+            rows["caller"][running] = np.append(
+                rows["request"][unanswered], np.uint64(0)
+            )[at]
+        if self.has_partial_traces:
+            self._weigh_transits(transits)
+
+    def _weigh_transits(self, transits: Array) -> None:
+        """Give successful calls the weight of their server span, without which they have no time."""
+        rows = self.rows
+        at = transits[(rows["callee"][transits] >= 0) & ~rows["has_error"][transits]]
+        served = rows.take(self.of_signal(Signal.OWN))
+        callees = find(
+            served["caller"] + served["origin"].astype(np.uint64),
+            rows["request"][at] + rows["callee"][at].astype(np.uint64),
+        )
+        weights = np.append(served["weight"], 0)[callees]
+        rows["weight"][at] = np.maximum(rows["weight"][at], weights)
+
     def _join_messages(self, delays_s: Array) -> None:
         rows, receipts = self.rows, self.of_signal(Signal.RECEIPT)
         # Of several deliveries of a message, the first ends its wait.
@@ -257,6 +276,9 @@ class Timeline:
         keys, firsts = np.unique(rows["span"][receipts], return_index=True)
         at = self.of_signal(Signal.QUEUE)
         found = np.append(receipts[firsts], -1)[find(keys, rows["span"][at])]
+        is_unknown = rows["is_partial"][at] & (found < 0)
+        rows["time_s"][at[is_unknown]] = np.nan
+        at, found = at[~is_unknown], found[~is_unknown]
         sent, jobs, is_taken = rows.take(at), rows.take(found), found >= 0
         started_s = np.where(is_taken, jobs["start_s"], np.nan)
         rows["time_s"][at] = np.maximum(started_s - sent["start_s"], 0)

@@ -56,6 +56,7 @@ class UserRequests:
         self.rows["request_failed"][pending] = False
         self.is_ambiguous: Final = np.isin(self._index, pending)
         is_inner = self._bridge_lost_spans()
+        self.rows["request_failed"][self._are_handled()] = False
         self.is_uncertain: Final = is_inner & (self.callers == self._index)
         self.entries: Final = roots(self.callers)
         self.is_entry: Final = (self.entries == self._index) & ~self.rows[
@@ -170,7 +171,9 @@ class UserRequests:
         series = rows["series"]
         called = np.bincount(series, has_caller)[series]
         # An operation that other services mostly call is no entry point.
-        is_inner = is_cut & (called >= CERTAIN_SHARE * np.bincount(series)[series])
+        is_omitted = is_cut & rows["is_partial"]
+        known = np.maximum(np.bincount(series, ~is_omitted)[series], 1)
+        is_inner = is_cut & (called >= CERTAIN_SHARE * known)
         is_inner |= is_fragment
         services = encode((each.service for each in self._timeline.series), {})[series]
         at = np.flatnonzero(is_cut | (~has_caller & ~rows["is_background"]))
@@ -191,6 +194,23 @@ class UserRequests:
         hosts = np.where(is_inner[hosts], lasts, hosts)
         self.callers[at[is_attached]] = hosts[is_attached]
         return np.asarray(is_inner)
+
+    def _are_handled(self) -> Array:
+        """Return a mask of the failures in partial traces that the missing caller has handled.
+
+        A caller that was not kept is healthy, or does not keep failures. Sampled traces show which.
+        """
+        rows, series = self.rows, self.rows["series"]
+        has_failed, weights = rows["request_failed"], rows["weight"]
+        is_example = has_failed & (weights[self.callers] > weights)
+        handled, passed_on = (
+            np.bincount(series, is_example & each)[series]
+            for each in (~has_failed[self.callers], has_failed[self.callers])
+        )
+        is_cut = (
+            rows["is_partial"] & rows["lacks_caller"] & (self.callers == self._index)
+        )
+        return np.asarray(is_cut & (handled > passed_on))
 
     def _entry_points(
         self, at: Array, services: Array, is_cut: Array, is_inner: Array
