@@ -104,11 +104,13 @@ class LocalTraces:
 
     def conclude(self, local: LocalTrace) -> Reason:
         """Return the reason to keep work whose spans have all ended, and learn its duration."""
-        reason = self.reason(local, local.end_ns)
         # Errors are often fast, and would make the recovered operation look slow.
-        if not local.reason and local.has_entry_ended:
-            self._durations.of(local.name).observe(local.start_ns, local.end_ns)
-        return reason
+        if local.reason or not local.has_entry_ended:
+            return self.reason(local, local.end_ns)
+        usual = self._durations.of(local.name)
+        is_slow = local.end_ns - local.start_ns > usual.limit_ns
+        usual.observe(local.start_ns, local.end_ns)
+        return Reason.SLOW if is_slow else local.reason
 
     def decide(self, local: LocalTrace, reason: Reason) -> None:
         """Give a verdict for at least `reason`, unless another thread does or has."""
@@ -119,8 +121,9 @@ class LocalTraces:
 
     def verdict(self, local: LocalTrace, reason: Reason) -> Verdict:
         """Return the fate of `local` for at least `reason`, and charge its budget."""
-        if not (reason := max(reason, local.reason)):
+        if not (reason or local.reason):
             return SAMPLED_IN if local.is_sampled else SAMPLED_OUT
+        reason = max(reason, local.reason)
         threshold = self._budgets[reason].offer(len(local.held) or 1)
         head = otel_state(local.trace_state) if local.trace_state else NO_STATE
         randomness = head.randomness
