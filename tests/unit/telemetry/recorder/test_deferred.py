@@ -296,6 +296,17 @@ def test_job_is_sampled_with_its_sender(process):
     assert any(sampled)
 
 
+def test_successful_retry_of_a_failed_job_is_kept():
+    process = Process(rate=1e-12)
+    sent, other = (process.start("send").get_span_context() for _ in range(2))
+
+    process.end(_job(process, sent), "boom")
+    process.end(_job(process, other))
+    process.end(_job(process, sent))
+
+    assert [each.status.is_ok for each in process.spans] == [False, True]
+
+
 def test_link_of_a_stranger_cannot_force_sampling():
     process = Process(rate=1e-9)
     link = SpanContext(HIGH_ID, 1, True, TraceFlags(0), RestartState())  # the API

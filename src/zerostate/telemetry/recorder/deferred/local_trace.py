@@ -7,9 +7,9 @@ verdict is stored before the spans are popped, so each span is released exactly 
 from copy import copy
 from typing import Final, NamedTuple, Protocol, final
 
-from opentelemetry.trace import TraceState
+from opentelemetry.trace import SpanKind, TraceState
 
-from zerostate.telemetry.recorder.bits import DISCARDED, ENTRY, SAMPLED
+from zerostate.telemetry.recorder.bits import DISCARDED, ENTRY, PARENT_REMOTE, SAMPLED
 from zerostate.telemetry.recorder.deferred.reasons import (
     NOTABLE_KEYS,
     Reason,
@@ -20,6 +20,8 @@ from zerostate.trace_analysis.reading.tables.conventions import MIN_WAIT_NS
 
 MAX_HELD_SPANS: Final = 5_000
 """The spans of one local trace that may wait. More cannot be told from an endless loop."""
+
+_CONSUMER: Final = SpanKind.CONSUMER
 
 
 class Verdict(NamedTuple):
@@ -57,6 +59,7 @@ class LocalTrace:
 
     Attributes:
         name: The name of the entry span, which may change until that ends.
+        sender_id: The span that sent its message, or 0.
         end_ns: The latest end of its spans.
         verdict: None until `LocalTraces` decides.
     """
@@ -70,6 +73,7 @@ class LocalTrace:
         "open_count",
         "owner",
         "reason",
+        "sender_id",
         "start_ns",
         "trace_id",
         "trace_state",
@@ -82,6 +86,7 @@ class LocalTrace:
         self.trace_id: Final = entry.trace_id
         self.trace_state: Final = entry.trace_state
         self.is_sampled: Final = bool(entry.bits & SAMPLED)
+        self.sender_id: Final = _sender_id(entry) if entry.kind is _CONSUMER else 0
         self.name = entry.name
         self.start_ns = self.end_ns = entry.start_time
         self.has_entry_ended = False
@@ -146,3 +151,9 @@ class LocalTrace:
         exported.built_context = None
         exported.trace_state = self.verdict.trace_state
         return exported
+
+
+def _sender_id(consumer: RecordedSpan) -> int:
+    if consumer.detail is not None and consumer.detail.links:
+        return consumer.detail.links[0].context.span_id
+    return consumer.parent_id if consumer.bits & PARENT_REMOTE else 0

@@ -44,6 +44,9 @@ MAX_HELD_BYTES: Final = 32 << 20
 MAX_PENDING: Final = 20_000
 """The local traces that may wait, which is as many as the registry of open spans holds."""
 
+MAX_FAILED_MESSAGES: Final = 10_000
+"""The messages whose retries are awaited, in about 1 MB. Beyond that, all are forgotten."""
+
 
 @dataclass(slots=True)
 class _Wait:
@@ -69,6 +72,7 @@ class LocalTraces:
         self._clock = clock or SystemClock()
         self._durations = UsualDurations()
         self._budgets = {reason: Budget(self._clock) for reason in Reason}
+        self._failed_senders: set[int] = set()
         self._pending: dict[LocalTrace, bool] = {}
         self._reset()
         _INSTANCES.add(self)
@@ -94,6 +98,8 @@ class LocalTraces:
                 budget.offer(1)
                 return parent
         local = LocalTrace(self, span)
+        if local.sender_id in self._failed_senders:
+            local.note(Reason.ERROR)
         self._pending[local] = True
         if self._is_idle:
             self._wake()
@@ -124,6 +130,8 @@ class LocalTraces:
         if not (reason or local.reason):
             return SAMPLED_IN if local.is_sampled else SAMPLED_OUT
         reason = max(reason, local.reason)
+        if reason is Reason.FAILED and local.sender_id:
+            self._expect_retry(local.sender_id)
         threshold = self._budgets[reason].offer(len(local.held) or 1)
         head = otel_state(local.trace_state) if local.trace_state else NO_STATE
         randomness = head.randomness
@@ -140,6 +148,12 @@ class LocalTraces:
         state = with_otel_state(state, head._replace(threshold=threshold))
         certain = Reason.NONE if threshold else reason
         return Verdict(is_kept=True, reason=certain, trace_state=state)
+
+    def _expect_retry(self, sender_id: int) -> None:
+        """Keep the next deliveries of a message, without which its job would seem to have failed."""
+        if len(self._failed_senders) >= MAX_FAILED_MESSAGES:
+            self._failed_senders = set()
+        self._failed_senders.add(sender_id)
 
     def reason(self, local: LocalTrace, until_ns: int) -> Reason:
         """Return the reason to keep work that has run until the given time."""
