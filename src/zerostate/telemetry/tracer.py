@@ -426,6 +426,8 @@ def _recorder(
             getattr(destination.target, "url", "") for destination in configured
         ],
     )
+    if pipeline is not None and recorder.local_traces is not None:
+        pipeline.before_shutdown = recorder.local_traces.flush
     if output or stacks is not None:
         from zerostate.telemetry.profiling import call_sites  # noqa: PLC0415  # opt-in
 

@@ -114,6 +114,7 @@ class Exits:
             # It continues the root span, whose status then reflects its outcome.
             successor = successor._replace(resumed=self._root.identity())
             self._collect_metrics()
+            self._telemetry.force_flush(self._timeout_s)  # also spans that are held
             for pipeline in all_pipelines():
                 pipeline.force_flush(self._timeout_s)
         else:

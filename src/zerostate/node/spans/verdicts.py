@@ -128,11 +128,12 @@ class Verdicts:
 
     def review(self, work: HeldWork) -> None:
         """Decide work now if it has had an error, or is already slow."""
-        local = work.local
+        reason = work.local.reason
         if work.ended_s is None:
-            local.note(self._rules.reason(local, time_ns()))
-        if local.reason:
-            self.decide(work)
+            # Slowness is not noted, or the duration of such tasks would never be learned.
+            reason = self._rules.reason(work.local, time_ns())
+        if reason:
+            self.decide(work, reason)
 
     def decide(self, work: HeldWork, reason: Reason = Reason.NONE) -> None:
         """Give a verdict for at least `reason`, unless there is one."""

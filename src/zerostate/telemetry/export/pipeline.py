@@ -96,6 +96,8 @@ class ExportPipeline(Generic[SpanT]):
             raise ConfigError(f"batch.delay_s: must be > 0, got {batch.delay_s}")
         if not is_seconds(exit_timeout_s):
             raise ConfigError(f"exit_timeout_s: must be >= 0, got {exit_timeout_s}")
+        self.before_shutdown: Callable[[], None] | None = None
+        """Lets a producer put the spans that it still holds, however the process ends."""
         self._encode = encode
         self._clock = clock or SystemClock()
         self._ledger = ledger
@@ -351,6 +353,8 @@ class ExportPipeline(Generic[SpanT]):
         Returns:
             True if every destination accepted all spans within `timeout_s`.
         """
+        if self.before_shutdown is not None:
+            self.before_shutdown()
         with self._shutdown_lock:
             if self._is_shut_down:
                 return self._is_flushed

@@ -179,7 +179,8 @@ class RecorderProvider(TracerProvider):
                 still be flushing.
         """
         deadline_s = monotonic() + timeout_millis / 1000
-        if self.local_traces is not None:
+        # Without a timeout, the caller only wants to start an export.
+        if self.local_traces is not None and timeout_millis:
             self.local_traces.flush()
         done = True
         if isinstance(self._sink, Drainable):
@@ -192,8 +193,6 @@ class RecorderProvider(TracerProvider):
         Spans can still be created afterwards; the sink decides how to handle them.
         """
         deadline_s = monotonic() + timeout_s
-        if self.local_traces is not None:
-            self.local_traces.close()
         done = True
         if isinstance(self._sink, Drainable):
             done = self._sink.shutdown(timeout_s)

@@ -18,7 +18,7 @@ from opentelemetry.trace import Span, SpanKind, StatusCode
 
 from zerostate.telemetry.provider import delegate_of
 from zerostate.telemetry.recorder import RecordedSpan
-from zerostate.telemetry.recorder.bits import DISCARDED, SAMPLED, WORK
+from zerostate.telemetry.recorder.bits import DEFERRED, DISCARDED, SAMPLED, WORK
 from zerostate.telemetry.recorder.stacktrace import message_of
 from zerostate.telemetry.recorder.warn_once import OnceLogger
 from zerostate.telemetry.serving import conventions, generic_metrics
@@ -179,6 +179,8 @@ def pass_on_identity(withdrawn: Span, span: Span) -> None:
     if span.parent_id == withdrawn.parent_id and not span.origin.core.processors:
         span.trace_id, span.span_id = withdrawn.trace_id, withdrawn.span_id
         span.start_time, span.built_context = withdrawn.start_time, None
+        if span.bits & withdrawn.bits & DEFERRED:
+            span.local_trace.continue_from(withdrawn.local_trace, span)
 
 
 @functools.cache

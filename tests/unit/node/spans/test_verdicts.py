@@ -1,6 +1,7 @@
 """The decision about a task or a message, between peers that sample by outcome."""
 
 from contextlib import asynccontextmanager, suppress
+from time import time_ns
 
 import pytest
 import trio
@@ -20,6 +21,9 @@ from zerostate.p2p.types import Message
 from zerostate.payment.tracing import PaymentTracer
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry import TraceCarrier
+from zerostate.telemetry.recorder import span as recorder_span
+from zerostate.telemetry.recorder import tracer as recorder_tracer
+from zerostate.telemetry.sampling import durations
 from zerostate.telemetry.trust import Relation, TrustGate
 from zerostate.units import NS_PER_S
 
@@ -311,3 +315,19 @@ async def test_failures_that_a_stranger_causes_are_only_sampled():
                 raise P2PError("rejected")
 
         assert states(scene.bob) == []
+
+
+async def test_duration_of_tasks_that_were_kept_while_running_is_learned(
+    monkeypatch, autojump_clock
+):
+    now_ns = [time_ns()]
+    monkeypatch.setattr(durations, "UNKNOWN_LIMIT_NS", NS_PER_S)
+    for module in (verdicts, recorder_tracer, recorder_span):
+        monkeypatch.setattr(module, "time_ns", lambda: now_ns[0])
+    async with open_sampling() as scene:
+        for number in range(2 * durations.BATCH_SIZE):
+            with scene.tracer.trace_task(f"task-{number}"):
+                now_ns[0] += 3 * NS_PER_S
+                await trio.sleep(SWEEP_S)
+
+        assert states(scene.alice, "task.run") == [CERTAIN] * durations.BATCH_SIZE

@@ -13,6 +13,7 @@ from zerostate.telemetry.recorder.deferred import local_trace, local_traces
 from zerostate.telemetry.sampling import budget, durations, parent_based
 from zerostate.telemetry.sampling.by_outcome import ByOutcome
 from zerostate.telemetry.sampling.restart import RestartState
+from zerostate.telemetry.serving.generic_spans import pass_on_identity
 from zerostate.telemetry.settings.effective import resolve
 
 _WHOLE = ["GET /", "SELECT"]
@@ -227,18 +228,49 @@ def test_oldest_work_is_decided_when_memory_is_full(process, monkeypatch):
     assert process.names == ["0"]
 
 
-def test_flush_decides_only_work_whose_entry_has_ended(process):
-    running = process.start("running", sampled_caller())
-    process.end(process.start("step", running))
-    with process.request(caller(), error="boom") as request:
+def test_flush_keeps_running_work_and_its_later_failure(process):
+    with process.request(caller()) as request:
         background = process.start("background", request)
 
     process.provider.force_flush()
     assert process.names == ["GET /"]
 
-    process.provider.shutdown()
-    assert process.names == ["GET /", "step"]
-    assert background.is_recording()
+    process.end(background, "boom")
+    assert list(map(weight, process.spans)) == [1, 1]
+
+
+def test_request_that_the_registry_has_evicted_keeps_its_failure(process):
+    with process.request(caller(), error="boom"):
+        process.provider.open_spans.owners.clear()
+        process.wait(0.1)
+
+    assert process.names == ["GET /"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "attributes"),
+    [
+        (SpanKind.CLIENT, {}),
+        (SpanKind.INTERNAL, {"http.request.method": "GET", "http.route": "/"}),
+    ],
+)
+def test_cached_success_does_not_hide_a_similar_failure(kind, attributes):
+    process, status = Process(rate=1e-12), {"http.response.status_code": 503}
+
+    process.end(process.start("step", attributes=status))
+    process.end(process.start("request", None, kind, attributes=status | attributes))
+
+    assert process.names == ["request"]
+
+
+def test_span_that_replaces_another_takes_over_its_head_decision(process):
+    for _ in range(100):
+        withdrawn, span = process.start("generic"), process.start("GET /")
+        pass_on_identity(withdrawn, span)
+        process.end(span)
+
+        assert span.get_span_context() == withdrawn.get_span_context()
+        assert (span in process.spans) == withdrawn.is_kept()
 
 
 def test_forked_child_neither_repeats_nor_loses_spans(process):
@@ -247,8 +279,9 @@ def test_forked_child_neither_repeats_nor_loses_spans(process):
 
     process.traces.forget_inherited()
     process.end(process.start("of child", request))
+    process.end(request)
 
-    assert process.names == ["of child"]
+    assert process.names == ["GET /", "of child"]
 
 
 def test_dropped_request_leaves_no_reference_cycle(process):
@@ -296,11 +329,14 @@ def test_job_is_sampled_with_its_sender(process):
     assert any(sampled)
 
 
-def test_successful_retry_of_a_failed_job_is_kept():
+@pytest.mark.parametrize("time_s", [0, 2])
+def test_successful_retry_of_a_failed_job_is_kept(time_s):
     process = Process(rate=1e-12)
     sent, other = (process.start("send").get_span_context() for _ in range(2))
 
-    process.end(_job(process, sent), "boom")
+    attempt = _job(process, sent)
+    process.wait(time_s)
+    process.end(attempt, "boom")
     process.end(_job(process, other))
     process.end(_job(process, sent))
 

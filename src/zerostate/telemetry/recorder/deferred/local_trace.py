@@ -83,9 +83,9 @@ class LocalTrace:
     def __init__(self, owner: Owner, entry: RecordedSpan) -> None:
         entry.bits |= ENTRY
         self.owner: Final = owner
-        self.trace_id: Final = entry.trace_id
-        self.trace_state: Final = entry.trace_state
-        self.is_sampled: Final = bool(entry.bits & SAMPLED)
+        self.trace_id = entry.trace_id
+        self.trace_state = entry.trace_state
+        self.is_sampled = bool(entry.bits & SAMPLED)
         self.sender_id: Final = _sender_id(entry) if entry.kind is _CONSUMER else 0
         self.name = entry.name
         self.start_ns = self.end_ns = entry.start_time
@@ -94,6 +94,12 @@ class LocalTrace:
         self.held: Final[list[RecordedSpan]] = []
         self.reason = Reason.NONE
         self.verdict: Verdict | None = None
+
+    def continue_from(self, other: "LocalTrace", entry: RecordedSpan) -> None:
+        """Take over the head decision of `other`, whose trace id `entry` has been given."""
+        self.trace_id, self.is_sampled = other.trace_id, other.is_sampled
+        self.trace_state = entry.trace_state = other.trace_state
+        entry.bits = entry.bits | SAMPLED if other.is_sampled else entry.bits & ~SAMPLED
 
     def add(self, span: RecordedSpan, end_ns: int) -> None:
         """Take a span that has ended. Never raises."""

@@ -1,6 +1,5 @@
 """The decisions about a provider's local traces, and the limits of their wait."""
 
-import atexit
 import os
 import weakref
 from contextlib import suppress
@@ -76,9 +75,6 @@ class LocalTraces:
         self._pending: dict[LocalTrace, bool] = {}
         self._reset()
         _INSTANCES.add(self)
-        # Registered after the hook of the export pipeline, so that it runs before it.
-        atexit.unregister(_close_all)
-        atexit.register(_close_all)
 
     def _reset(self) -> None:
         self._waits: dict[LocalTrace, _Wait] = {}
@@ -110,6 +106,8 @@ class LocalTraces:
 
     def conclude(self, local: LocalTrace) -> Reason:
         """Return the reason to keep work whose spans have all ended, and learn its duration."""
+        if local.sender_id and local.reason is Reason.FAILED:
+            self._expect_retry(local.sender_id)
         # Errors are often fast, and would make the recovered operation look slow.
         if local.reason or not local.has_entry_ended:
             return self.reason(local, local.end_ns)
@@ -130,8 +128,6 @@ class LocalTraces:
         if not (reason or local.reason):
             return SAMPLED_IN if local.is_sampled else SAMPLED_OUT
         reason = max(reason, local.reason)
-        if reason is Reason.FAILED and local.sender_id:
-            self._expect_retry(local.sender_id)
         threshold = self._budgets[reason].offer(len(local.held) or 1)
         head = otel_state(local.trace_state) if local.trace_state else NO_STATE
         randomness = head.randomness
@@ -174,7 +170,9 @@ class LocalTraces:
         for position, (local, wait) in enumerate(reversed(waits.items())):
             # A span leaves the registry just before it is added, so one sweep proves nothing.
             if wait.is_abandoned and local not in running:
-                self.decide(local, self.reason(local, local.end_ns))
+                # A full registry also omits spans that are still running.
+                reason = self.reason(local, local.end_ns)
+                self.decide(local, reason if local.has_entry_ended else Reason.SLOW)
                 continue
             wait.is_abandoned = local not in running
             held_bytes += _measured_bytes(local, wait)
@@ -202,16 +200,9 @@ class LocalTraces:
         return running
 
     def flush(self) -> None:
-        """Decide the work whose entry span has ended."""
+        """Decide all work now. It counts as slow, because it may yet fail."""
         for local in self._pending.copy():
-            if local.has_entry_ended:
-                self.decide(local, self.reason(local, local.end_ns))
-
-    def close(self) -> None:
-        """Decide all work, because the process is about to exit."""
-        self.flush()
-        for local in self._pending.copy():
-            self.decide(local, self.reason(local, self._clock.wall_ns()))
+            self.decide(local, Reason.SLOW)
 
     def _wake(self) -> None:
         self._is_idle = False
@@ -263,11 +254,6 @@ def _run(reference: "weakref.ref[LocalTraces]") -> None:
 
 
 _INSTANCES: Final["weakref.WeakSet[LocalTraces]"] = weakref.WeakSet()
-
-
-def _close_all() -> None:
-    for traces in list(_INSTANCES):
-        traces.close()
 
 
 def _after_fork_in_child() -> None:

@@ -20,8 +20,8 @@ NOTABLE_KEYS: Final = frozenset(signs.NOTABLE_KEYS)
 """A short span that has none of these attributes, no status and no event has succeeded."""
 
 MAX_SUCCESSES: Final = 1_024
-MAX_KEY_CHARS: Final = 512
-"""Limits of the cache of successful statuses, which together allow less than 1 MB."""
+MAX_KEY_CHARS: Final = 2_048
+"""Limits of the cache of successful statuses, which together allow about 3 MB."""
 
 _successes: Final[set[tuple[object, ...]]] = set()
 
@@ -45,15 +45,16 @@ _ERROR: Final = StatusCode.ERROR
 def reason_of(span: RecordedSpan, duration_ns: int) -> Reason:
     """Return the reason that an ended span gives to keep its work, apart from its slowness.
 
-    Nearly all spans have one of a few status codes, so their success is cached.
+    Nearly all spans have one of a few sets of keys and status codes, so their success is cached.
     """
     detail = span.detail
     code = _UNSET if detail is None else detail.code
     if duration_ns >= MIN_WAIT_NS or code is _ERROR or (detail and detail.events):
         return _read(span, duration_ns)
-    statuses = map(span.raw_attributes.get, signs.NOTABLE_KEYS)
+    attributes, scope = span.raw_attributes, span.origin.scope.name
+    statuses = map(attributes.get, signs.NOTABLE_KEYS)
     # The hash of an enum's member is slow.
-    key = (span.origin.scope.name, id(span.kind), id(code), *statuses)
+    key = (scope, id(span.kind), id(code), not span.parent_id, *statuses, *attributes)
     try:
         if key in _successes:
             return _NONE
@@ -83,8 +84,9 @@ def _read(span: RecordedSpan, duration_ns: int) -> Reason:
 
 
 def _facts(span: RecordedSpan, duration_ns: int) -> SpanFacts:
+    # A name can only excuse a failure, such as the cancellation of a stream.
     facts = SpanFacts(
-        span.name,
+        "",
         Kind[span.kind.name],
         span.raw_attributes,
         scope=span.origin.scope.name,
