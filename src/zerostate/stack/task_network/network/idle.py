@@ -29,7 +29,8 @@ async def are_healthy_peers(
     checks: list[StoredSpan] = []
     for name in SPAN_NAMES:
         checks += (await reader.find_spans(replace(recent, operation=name))).spans
-    failures = [e.failures for e in connections_of(checks) if e.closed_ns is None]
+    unclosed = [each for each in connections_of(checks) if each.closed_ns is None]
+    failures = [each.failure_weights for each in unclosed]
     if not failures or any(failures) or len(services) > MAX_SERVICES:
         return False
     for service in set(services) - {each.origin.service_name for each in checks}:

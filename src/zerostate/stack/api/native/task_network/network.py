@@ -58,7 +58,7 @@ from zerostate.stack.task_network.network.silence import (
 from zerostate.stack.task_network.schemas import Peer
 from zerostate.stack.traceql.syntax import Attribute, Filter, InSet, Scope
 from zerostate.stack.traceql.tags import TagCondition
-from zerostate.trace_analysis.reading.partial_traces import PARTIAL_KEY, PARTIAL_VALUE
+from zerostate.trace_analysis.reading.partial_traces import is_partial
 from zerostate.units import NS_PER_S
 
 MAX_SPANS: Final = 5_000
@@ -292,7 +292,7 @@ def _message(
         "spanId": stored.span.span_id.hex(),
         "reached": reached,
     }
-    if f"{PARTIAL_KEY}={PARTIAL_VALUE}" in stored.span.trace_state:
+    if is_partial(stored.span.trace_state):
         message["sampling"] = "partial"
     elif weight_of(stored.span.trace_state) != 1:
         message["sampling"] = "sampled"
