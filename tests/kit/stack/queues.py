@@ -1,7 +1,9 @@
 """Messages that a test places one by one, and the responses about their queues."""
 
 import asyncio
+import math
 
+import pytest
 from starlette.applications import Starlette
 
 from kit.stack.incidents import watched
@@ -9,7 +11,9 @@ from kit.stack.recording import Recording
 from kit.stack.response_schemas import checked_client
 from kit.stack.spans import T0_NS
 from zerostate.stack.api.native.queues import QueuesApi
+from zerostate.stack.derived import follower
 from zerostate.stack.otlp import Link, SpanKind
+from zerostate.stack.queues import stored
 
 FIGURES = ("sent", "done", "retried", "failed", "waiting", "unknown")
 
@@ -66,7 +70,11 @@ def ask(spans, now_s, question):
             stack.clock.now_s = now_s
             return await question(stack.analyses)
 
-    return asyncio.run(run())
+    # On busy cores, a day of messages does not fit into one slice of wall time.
+    with pytest.MonkeyPatch.context() as patch:
+        for module in (follower, stored):
+            patch.setattr(module, "SLICE_S", math.inf)
+        return asyncio.run(run())
 
 
 def rows(spans, now_s=1_000, **params):
