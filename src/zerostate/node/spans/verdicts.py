@@ -105,6 +105,7 @@ class Verdicts:
     """Decides held work. A peer that does not sample by outcome follows the sampled flag."""
 
     def __init__(self, provider: RecorderProvider) -> None:
+        self._provider: Final = provider
         self._is_by_outcome: Final = provider.local_traces is not None
         core = provider.get_tracer(__name__).core
         self._rules: Final = provider.local_traces or LocalTraces(core)
@@ -158,6 +159,9 @@ class Verdicts:
         for callback in work.on_keep if verdict.is_kept else ():
             callback()
         work.on_keep.clear()
+        if work.is_task and verdict.reason:
+            # Its requester is about to follow the link to this trace.
+            self._provider.force_flush(0)
 
     def sweep(self) -> None:
         """Decide the work that has a reason to be kept, or that can wait no longer."""

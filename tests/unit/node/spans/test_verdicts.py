@@ -21,6 +21,7 @@ from zerostate.p2p.types import Message
 from zerostate.payment.tracing import PaymentTracer
 from zerostate.semconv import attributes as attr
 from zerostate.telemetry import TraceCarrier
+from zerostate.telemetry.recorder import RecorderProvider
 from zerostate.telemetry.recorder import span as recorder_span
 from zerostate.telemetry.recorder import tracer as recorder_tracer
 from zerostate.telemetry.sampling import durations
@@ -331,3 +332,15 @@ async def test_duration_of_tasks_that_were_kept_while_running_is_learned(
                 await trio.sleep(SWEEP_S)
 
         assert states(scene.alice, "task.run") == [CERTAIN] * durations.BATCH_SIZE
+
+
+async def test_failed_task_does_not_wait_for_the_next_batch(monkeypatch):
+    timeouts_ms = []
+    async with open_sampling() as scene:
+        monkeypatch.setattr(
+            RecorderProvider, "force_flush", lambda _, ms: timeouts_ms.append(ms)
+        )
+        with suppress(TaskFailedError), scene.tracer.trace_task(TASK):
+            raise TaskFailedError("the program trapped")
+
+        assert timeouts_ms == [0]
