@@ -210,6 +210,14 @@ class Collector:
         """
         connected = self._peers.connected()
         sharers = {p for task in self._tasks for p in (*task.sharers, *task.reporters)}
+        # A witness of an undecided task may not have reported yet, and would drop its spans.
+        sharers |= {
+            parent.peer_id
+            for task in self._tasks
+            if task.work is not None
+            for parent in task.parents.values()
+            if parent.peer_id is not None
+        }
         with trio.move_on_after(timeout_s):
             async with trio.open_nursery() as nursery:
                 for peer_id in sharers & connected:
