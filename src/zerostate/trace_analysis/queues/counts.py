@@ -73,11 +73,7 @@ _RULES: Final[Mapping[Measure, tuple[Callable[[Array], Array], str]]] = {
     Measure.UNMARKED: (lambda fates: fates["is_unmarked"], "ended_s"),
     Measure.OVERFLOW: (lambda fates: fates["has_overflow"], "sent_s"),
     Measure.ESTIMATED: (
-        lambda e: (
-            (e["weight"] != 1)
-            | (e["send_weight"] > 1)
-            | (e["state"] == State.UNSAMPLED)
-        ),
+        lambda e: (e["weight"] != 1) | (e["send_weight"] > 1) | e["is_end_omitted"],
         "sent_s",
     ),
     Measure.QUEUED: (_is_carried, "queued_s"),

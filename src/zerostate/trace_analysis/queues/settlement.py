@@ -80,6 +80,7 @@ FATE: Final = np.dtype(
         *((name, "i4") for name in ("attempts", "count")),
         *(("partition", "i2"), ("broker", "i2"), ("state", "u1")),
         *((name, "?") for name in ("is_unmarked", "has_overflow", "is_send_omitted")),
+        ("is_end_omitted", "?"),
     ],
     align=True,
 )
@@ -90,7 +91,8 @@ FATE: Final = np.dtype(
 as are ``started_s`` and ``ended_s`` without a delivery. It is part of the backlog from
 ``queued_s`` to ``left_s``. ``is_unmarked`` is set if an attempt has failed without saying so,
 and ``has_overflow`` if it belongs to a backlog that is not followed entirely.
-``is_send_omitted`` is set if its send is missing only because the trace is partial.
+``is_send_omitted`` is set if its send is missing only because the trace is partial, and
+``is_end_omitted`` if its final delivery may be.
 """
 
 
@@ -126,6 +128,7 @@ class Settlement:
         self._pool_of = self._pool_codes()
         fates = concatenate([delivered, self._undelivered()])
         self._judge_pending(fates)
+        self._follow_predecessors(fates)
         is_abandoned = fates["state"] == State.WAITING
         is_abandoned &= self._pool_of[fates["lane"]] >= current
         fates["state"][is_abandoned] = State.ABANDONED
@@ -222,6 +225,7 @@ class Settlement:
         )
         is_open_ended = (fates["state"] == State.WAITING) & last["is_partial"]
         fates["state"][is_open_ended] = State.UNSAMPLED
+        fates["is_end_omitted"] = is_open_ended
         resent_s = fates["ended_s"].copy()
         is_resend = rows["is_send"][jobs.members]
         np.maximum.at(
@@ -291,8 +295,9 @@ class Settlement:
         fates["due_s"] = fates["queued_s"] = fates["left_s"] = self._due_s(sends)
         fates["started_s"] = fates["ended_s"] = np.nan
         is_claimed = self._pool_of[lanes] >= 0
+        fates["is_end_omitted"] = is_claimed & rows["is_partial"][sends]
         fates["state"] = np.select(
-            [~is_claimed, rows["is_partial"][sends]],
+            [~is_claimed, fates["is_end_omitted"]],
             [State.UNCLAIMED, State.UNSAMPLED],
             State.WAITING,
         )
@@ -308,6 +313,24 @@ class Settlement:
         positions = progress_of(self._pools).positions(pending, now_s)
         fates["state"][at[are_passed(pending, positions)]] = State.UNKNOWN
         fates["state"][at[queued_s > self._until_s + EXPORT_DELAY_S]] = State.SCHEDULED
+
+    def _follow_predecessors(self, fates: Array) -> None:
+        """Let each undelivered send of a partial trace wait as long as the known message before it.
+
+        The sampled sends of kept work have the weight 1, so they do not stand for these.
+        """
+        is_omitted = fates["is_end_omitted"] & (fates["last"] < 0)
+        if not is_omitted.any():
+            return
+        pools, queued_s = self._pool_of[fates["lane"]], fates["queued_s"]
+        order = np.lexsort((is_omitted, queued_s, pools))
+        is_known = ~fates["is_end_omitted"][order]
+        before = order[np.maximum.accumulate(np.arange(len(order)) * is_known)]
+        is_behind = is_omitted[order] & (pools[before] == pools[order])
+        is_behind &= queued_s[order] <= self._until_s + EXPORT_DELAY_S
+        at, before = order[is_behind], before[is_behind]
+        fates["left_s"][at] = np.maximum(queued_s[at], fates["left_s"][before])
+        fates["state"][at[fates["state"][before] == State.WAITING]] = State.WAITING
 
     def _messages(self) -> Array:
         """Return the ``message`` of each event. One that belongs to none has its own index."""
@@ -327,6 +350,10 @@ class Settlement:
         backoffs_s = _MAX_BACKOFF_RATIO * (fates["ended_s"] - fates["started_s"])
         limits_s[is_failed] = np.maximum(limits_s, backoffs_s)[is_failed]
         last_s = np.fmax(fates["ended_s"], fates["queued_s"])
+        # These must close while their predecessors are still among the events.
+        is_behind = (fates["state"] == State.UNSAMPLED) & (fates["last"] < 0)
+        last_s[is_behind] = fates["left_s"][is_behind]
+        limits_s[is_behind] = _OPEN_S[State.DONE]
         is_open = np.zeros(len(self._rows), bool)
         is_open[fates["message"][last_s + limits_s > self._until_s]] = True
         events = np.bincount(self._messages(), minlength=len(is_open))

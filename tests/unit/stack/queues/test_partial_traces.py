@@ -1,6 +1,6 @@
 """The figures of queues whose producers and consumers keep failed work that was not sampled."""
 
-from kit.stack.partial_traces import PARTIAL
+from kit.stack.partial_traces import KEPT, PARTIAL
 from kit.stack.queues import Messages, figures_of, gaps_of, only
 
 
@@ -17,6 +17,29 @@ def test_send_of_a_partial_trace_is_neither_waiting_nor_unknown():
 
     assert figures_of(row) == {"sent": 23, "done": 20}
     assert (gaps_of(row), row["estimated"]) == ([], True)
+
+
+def _kept_sends(spans):
+    """Send 100 messages from slow requests, and return the ten whose traces are sampled."""
+    states = [KEPT, *[PARTIAL] * 9] * 10
+    return [spans.send(200 + n, trace_state=e) for n, e in enumerate(states)][::10]
+
+
+def test_backlog_counts_the_sends_of_partial_traces_behind_a_waiting_message():
+    spans = _healthy()
+    _kept_sends(spans)
+
+    row = only(spans)
+
+    assert (row["waiting"], row["estimated"]) == (100, True)
+
+
+def test_sends_of_partial_traces_leave_the_backlog_with_their_predecessors():
+    spans = _healthy()
+    for message in _kept_sends(spans)[:4]:
+        spans.deliver(message, 400, trace_state="ot=th:e")
+
+    assert only(spans)["waiting"] == 60
 
 
 def test_failed_delivery_of_a_partial_trace_has_no_untraced_send():
