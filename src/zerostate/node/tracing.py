@@ -325,6 +325,8 @@ class TaskSpanRecorder:
 
     def program(self, name: str) -> None:
         self._span.set_attribute(attr.MANIFEST_NAME, name)
+        if work := work_of(self._span):
+            work.local.variant = f" {name}"
 
     def candidates(self, count: int) -> None:
         """Record the number of guild members with all required capabilities."""

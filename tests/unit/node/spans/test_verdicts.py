@@ -334,6 +334,21 @@ async def test_duration_of_tasks_that_were_kept_while_running_is_learned(
         assert states(scene.alice, "task.run") == [CERTAIN] * durations.BATCH_SIZE
 
 
+async def test_each_program_has_its_own_limit_of_slowness(monkeypatch, autojump_clock):
+    now_ns = [time_ns()]
+    monkeypatch.setattr(durations, "UNKNOWN_LIMIT_NS", 100 * NS_PER_S)
+    for module in (verdicts, recorder_tracer, recorder_span):
+        monkeypatch.setattr(module, "time_ns", lambda: now_ns[0])
+    usual = [("render", 20), ("resize", 1)] * durations.BATCH_SIZE
+    async with open_sampling() as scene:
+        for number, (program, time_s) in enumerate([*usual, ("resize", 5)]):
+            with scene.tracer.trace_task(f"task-{number}") as span:
+                TaskSpanRecorder(span).program(program)
+                now_ns[0] += time_s * NS_PER_S
+
+        assert states(scene.alice, "task.run") == [CERTAIN]
+
+
 async def test_failed_task_does_not_wait_for_the_next_batch(monkeypatch):
     timeouts_ms = []
     async with open_sampling() as scene:

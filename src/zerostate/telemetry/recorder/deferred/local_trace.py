@@ -59,6 +59,7 @@ class LocalTrace:
 
     Attributes:
         name: The name of the entry span, which may change until that ends.
+        variant: What else decides its usual duration, such as the program of a task.
         sender_id: The span that sent its message, or 0.
         end_ns: The latest end of its spans.
         verdict: None until `LocalTraces` decides.
@@ -77,6 +78,7 @@ class LocalTrace:
         "start_ns",
         "trace_id",
         "trace_state",
+        "variant",
         "verdict",
     )
 
@@ -88,6 +90,7 @@ class LocalTrace:
         self.is_sampled = bool(entry.bits & SAMPLED)
         self.sender_id: Final = _sender_id(entry) if entry.kind is _CONSUMER else 0
         self.name = entry.name
+        self.variant = ""
         self.start_ns = self.end_ns = entry.start_time
         self.has_entry_ended = False
         self.open_count = 0

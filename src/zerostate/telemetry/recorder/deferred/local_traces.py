@@ -111,7 +111,7 @@ class LocalTraces:
         # Errors are often fast, and would make the recovered operation look slow.
         if local.reason or not local.has_entry_ended:
             return self.reason(local, local.end_ns)
-        usual = self._durations.of(local.name)
+        usual = self._durations.of(local.name + local.variant)
         is_slow = local.end_ns - local.start_ns > usual.limit_ns
         usual.observe(local.start_ns, local.end_ns)
         return Reason.SLOW if is_slow else local.reason
@@ -153,7 +153,7 @@ class LocalTraces:
 
     def reason(self, local: LocalTrace, until_ns: int) -> Reason:
         """Return the reason to keep work that has run until the given time."""
-        limit_ns = self._durations.of(local.name).limit_ns
+        limit_ns = self._durations.of(local.name + local.variant).limit_ns
         if until_ns - local.start_ns > limit_ns:
             return max(local.reason, Reason.SLOW)
         return local.reason
