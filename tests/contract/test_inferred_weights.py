@@ -131,6 +131,22 @@ def test_span_metrics_weight_only_the_spans_without_a_final_weight(query_store, 
         assert weights == pytest.approx(WEIGHTS)
 
 
+def test_span_metrics_do_not_overweight_the_durations_of_kept_spans(query_store):
+    sampled = [request(n, "GET", duration_ms=10) for n in range(1, 10)]
+    slow = [request(n, "GET", "ot=th:0", duration_ms=900) for n in range(10, 20)]
+    query = MetricsQuery(first_minute=MINUTE, last_minute=MINUTE)
+
+    [row] = query_store(
+        [batch(of_service("web", *sampled, *slow))],
+        lambda reader: weighted(reader).operation_metrics(query),
+    )
+
+    assert row.durations.weight == pytest.approx(100)
+    assert row.durations.total_ns == pytest.approx(9_900 * MS_NS, rel=0.01)
+    expected_ns = pytest.approx([10 * MS_NS, 900 * MS_NS], rel=0.01)
+    assert row.durations.quantiles_ns([0.9, 0.91]) == expected_ns
+
+
 def test_trace_state_is_a_field(query_store):
     text = '{ span:traceState =~ ".*zerostate=partial" } | count_over_time() by (name)'
 

@@ -1,8 +1,9 @@
 """The queries that tell spans with a final sampling weight from the others."""
 
 import json
+import math
 from collections import defaultdict
-from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, cast
 
 from zerostate.errors import QueryDeadlineError
@@ -37,6 +38,7 @@ from zerostate.trace_analysis.reading.service_names import (
     environment_condition,
     service_condition,
 )
+from zerostate.units import NS_PER_S
 
 _LAST_NS: Final = 2**63 - 1
 """The latest time that both SQL engines compare exactly."""
@@ -50,8 +52,8 @@ _NO_ENVIRONMENT: Final = " && ".join(
 
 _RESOURCE_KEYS: Final = ("service.name", NAMESPACE_KEY, *ENVIRONMENT_KEYS)
 _LIKE_ROLLUPS: Final = MetricsFunction(
-    "count_over_time",
-    None,
+    "histogram_over_time",
+    Field(Intrinsic.DURATION),
     (),
     (
         *(Attribute(Scope.RESOURCE, key) for key in _RESOURCE_KEYS),
@@ -84,13 +86,15 @@ async def recorded_weights(
     query: MetricsQuery,
     rows: Sequence[OperationMetrics],
     services: Collection[Service],
-) -> list[float]:
+) -> Sequence[Mapping[int, float]]:
     """Return the part of each row's weight that spans of `services` with a final weight contribute.
+
+    It is given by octave, the base-2 logarithm of the duration in nanoseconds, rounded down.
 
     Raises:
         QueryDeadlineError: The spans could not be counted in time.
     """
-    weights = [0.0] * len(rows)
+    weights = [defaultdict[int, float](float) for _ in rows]
     if not services:
         return weights
     indices: dict[Hashable, int] = {
@@ -108,12 +112,14 @@ async def recorded_weights(
                 "the count of sampled spans timed out; narrow the time range"
             )
         for series in page.series:
-            keys = list(_row_keys(series.labels))
+            keys = list(_row_keys(series.labels[:-1]))
+            upper_ns = cast("float", series.labels[-1][1]) * NS_PER_S
+            octave = round(math.log2(max(upper_ns, 2))) - 1
             for step, weight in enumerate(series.values):
                 minute = (counts.start_ns + step * counts.step_ns) // MINUTE_NS
                 own = ((query.step_of(minute), *key) for key in keys)
                 if weight and (key := next((e for e in own if e in indices), None)):
-                    weights[indices[key]] += weight
+                    weights[indices[key]][octave] += weight
     return weights
 
 

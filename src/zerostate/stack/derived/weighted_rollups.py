@@ -5,6 +5,8 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, TypeAlias, cast, final
 
+import numpy as np
+
 from zerostate.stack.derived.inferred_rates import InferredRates
 from zerostate.stack.derived.unrecorded_spans import inferred_weights, recorded_weights
 from zerostate.stack.otlp import StatusCode
@@ -12,10 +14,12 @@ from zerostate.stack.store import Reader, SeriesPage, SeriesQuery
 from zerostate.stack.store.aggregates.call_metrics import CallMetrics, Connection
 from zerostate.stack.store.aggregates.partial_minutes import cut_query, in_steps_of
 from zerostate.stack.store.aggregates.span_metrics import (
+    BUCKETS_PER_OCTAVE,
     RANK_TOLERANCE,
     Durations,
     MetricsQuery,
     OperationMetrics,
+    bucket_lower_bound_ns,
     minutes_of,
 )
 from zerostate.stack.store.forwarding import ForwardingReader
@@ -46,9 +50,9 @@ class _WeightedReader(ForwardingReader):
         if not self._rates:
             return await self._reader.operation_metrics(query)
         rows = [
-            replace(row, durations=_weighted(row.durations, weight))
+            replace(row, durations=estimate)
             for part in self._parts(query)
-            for row, weight in await self._rows_with_weights(part)
+            for row, estimate in await self._rows_with_estimates(part)
         ]
         return in_steps_of(query, rows)
 
@@ -81,10 +85,10 @@ class _WeightedReader(ForwardingReader):
                 groups[own.key, own.client_namespace, own.server_namespace].append(own)
         return tuple(sorted(map(_merged_edge, groups.values()), key=lambda e: e.key))
 
-    async def _rows_with_weights(
+    async def _rows_with_estimates(
         self, part: MetricsQuery
-    ) -> list[tuple[OperationMetrics, float]]:
-        """Return the rows of one of the `_parts`, each with the mean inferred weight of its spans."""
+    ) -> list[tuple[OperationMetrics, Durations]]:
+        """Return the rows of one of the `_parts`, each with its durations before sampling."""
         rows = await self._reader.operation_metrics(part)
         weights = {
             service: self._rates.weight(service, part.first_minute)
@@ -97,7 +101,7 @@ class _WeightedReader(ForwardingReader):
         ]
         recorded = await recorded_weights(self._reader, part, rows, mixed)
         return [
-            (row, _mean_weight(row.durations.weight, own, 1, weights[row.identity]))
+            (row, _estimate(row.durations, own, weights[row.identity]))
             for row, own in zip(rows, recorded, strict=True)
         ]
 
@@ -106,10 +110,10 @@ class _WeightedReader(ForwardingReader):
         totals = replace(part, service=None, step_minutes=None, merges_operations=True)
         stored = defaultdict[_Spans, float](float)
         estimated = defaultdict[_Spans, float](float)
-        for row, weight in await self._rows_with_weights(totals):
+        for row, estimate in await self._rows_with_estimates(totals):
             own = Service(row.service, row.namespace), row.status == StatusCode.ERROR
             stored[own] += row.durations.weight
-            estimated[own] += row.durations.weight * weight
+            estimated[own] += estimate.weight
         return {each: estimated[each] / stored[each] for each in stored}
 
     def _parts(self, query: MetricsQuery) -> list[MetricsQuery]:
@@ -129,6 +133,28 @@ def _mean_weight(total: float, part: float, of_part: float, of_rest: float) -> f
 
 def _weighted(durations: Durations, weight: float) -> Durations:
     return durations if weight == 1 else durations.scaled(weight)
+
+
+def _estimate(
+    stored: Durations, final: Mapping[int, float], weight: float
+) -> Durations:
+    """Multiply by `weight`, except for the `final` weight in each octave of durations.
+
+    Slow work is kept for certain, so one mean weight would raise the percentiles.
+    """
+    if not final:
+        return _weighted(stored, weight)
+    buckets, counts = np.array(stored.buckets), np.array(stored.counts, float)
+    octaves = buckets // BUCKETS_PER_OCTAVE
+    totals = np.bincount(octaves, counts)
+    ratios = [_mean_weight(totals[n], final.get(n, 0), 1, weight) for n in octaves]
+    scaled = counts * ratios
+    middles_ns = np.array([bucket_lower_bound_ns(each + 0.5) for each in buckets])
+    total_ns = stored.total_ns * (scaled @ middles_ns) / (counts @ middles_ns)
+    is_estimate = stored.is_estimate or max(ratios) != 1
+    return Durations(
+        round(total_ns), stored.buckets, tuple(scaled.tolist()), is_estimate
+    )
 
 
 def _measuring_service(edge: CallMetrics) -> Service:
