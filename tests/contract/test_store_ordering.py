@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from kit.stack.partial_traces import PARTIAL
 from kit.stack.spans import batch, of_service, span, trace_id
 from zerostate.stack.otlp import SpanKind
 from zerostate.stack.store import TraceQuery, summary_of
@@ -92,7 +93,9 @@ def test_summary_matches_summary_of_full_trace(query_store):
                 span(1, 1, "GET Ö", duration_ms=20),
                 span(1, 2, "later root", start_ms=1, duration_ms=50),
                 span(1, 3, parent=1, start_ms=2, error=True),
-                span(2, 1, "no root", parent=7, duration_ms=1),
+                replace(
+                    span(2, 1, "no root", parent=7, duration_ms=1), trace_state=PARTIAL
+                ),
                 call,
             ),
             of_service(
@@ -120,3 +123,4 @@ def test_summary_matches_summary_of_full_trace(query_store):
     assert summary.end_ns - summary.start_ns == 56_000_000
     assert dict(summaries)[trace_id(2)].root is None
     assert dict(summaries)[trace_id(3)].orphan_count == 0
+    assert [key for key, each in summaries if each.is_partial] == [trace_id(2)]

@@ -656,7 +656,7 @@ sections:
     /api/v3/operations: Operations of `service`, with their span kinds.
     /api/v3/traces: Trace search, in OTLP JSON.
     /api/v3/traces/{trace_id}: One trace in OTLP JSON. `running=true` includes its unfinished spans.
-    /api/v3/trace-summaries: Trace search that returns one summary per trace. It accepts `query.namespaces`, and `query.titles=true` adds the `title` of the [outline](#get-apizstracestrace_idoutline).
+    /api/v3/trace-summaries: Trace search that returns one summary per trace. It accepts `query.namespaces`, and `query.titles=true` adds the `title` of the [outline](#get-apizstracestrace_idoutline). `isPartial` marks a trace that was not sampled.
   Tempo API:
     /tempo/ready: {summary: Readiness check., media: text/plain}
     /tempo/api/echo: {summary: Connection test., media: text/plain}

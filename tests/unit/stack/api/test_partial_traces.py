@@ -10,6 +10,7 @@ from kit.stack.partial_traces import KEPT, PARTIAL
 from kit.stack.recording import MYSQL, Recording, http
 from kit.stack.views import view_of, views_of
 from zerostate.cli.trace import show
+from zerostate.stack.api.native.trace import outlines
 from zerostate.stack.otlp import SpanKind
 from zerostate.trace_analysis.reading.partial_traces import is_partial
 
@@ -87,6 +88,18 @@ def test_missing_parents_of_partial_traces_are_no_finding_or_gap(trace_state):
     assert outline.get("isPartial", False) != is_lost
     assert ("incomplete_trace" in [e["kind"] for e in findings["findings"]]) == is_lost
     assert ("parents" in [each["kind"] for each in gaps["gaps"]]) == is_lost
+
+
+@pytest.mark.parametrize("trace_state", [KEPT, PARTIAL])
+def test_outline_of_a_large_trace_says_whether_it_is_partial(trace_state, monkeypatch):
+    monkeypatch.setattr(outlines, "MAX_SUMMARISED_SPANS", 1)
+    spans = Recording()
+    trace_id = _with_omitted_middle(spans, 10, trace_state)
+
+    outline = view_of(spans, f"traces/{trace_id}/outline")
+
+    assert outline["summariesOmitted"]
+    assert outline.get("isPartial", False) == (trace_state == PARTIAL)
 
 
 def test_finding_of_kept_requests_is_not_extrapolated_to_sampled_ones():

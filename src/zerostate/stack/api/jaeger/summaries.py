@@ -68,8 +68,8 @@ def _renamed(trace: Trace, names: Mapping[tuple[str, str], str]) -> Trace:
 def summarise(trace: Trace, *, with_root_duration: bool) -> dict[str, object]:
     """Return one element of ``summaries`` in ``/api/v3/trace-summaries``.
 
-    Root fields are omitted if the root span is missing. The root duration is an
-    extension to Jaeger's response.
+    Root fields are omitted if the root span is missing. The root duration and ``isPartial``
+    are extensions to Jaeger's response.
     """
     stats = summary_of(trace)
     summary: dict[str, object] = {"traceId": trace.trace_id.hex()}
@@ -77,6 +77,8 @@ def summarise(trace: Trace, *, with_root_duration: bool) -> dict[str, object]:
         summary["rootServiceName"], summary["rootOperationName"] = stats.root
         if with_root_duration:
             summary["rootDurationNano"] = str(stats.root_duration_ns)
+    if stats.is_partial:
+        summary["isPartial"] = True
     return summary | {
         "minStartTimeUnixNano": str(stats.start_ns),
         "maxEndTimeUnixNano": str(stats.end_ns),

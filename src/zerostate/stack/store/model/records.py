@@ -75,6 +75,7 @@ class TraceSummary:
         orphan_count: The number of spans whose parent is not stored.
         root: The service and name of the earliest root span, or None if there is none.
         root_duration_ns: The duration of that root span.
+        is_partial: Whether it was not sampled, and has only failed or slow work.
     """
 
     start_ns: int
@@ -83,6 +84,7 @@ class TraceSummary:
     orphan_count: int = 0
     root: tuple[str, str] | None = None
     root_duration_ns: int = 0
+    is_partial: bool = False
 
     @property
     def span_count(self) -> int:

@@ -14,6 +14,7 @@ from zerostate.stack.store.model.records import (
 from zerostate.stack.store.model.shared_ids import separate_shared_ids
 from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.trace_analysis.labels.trace_title import Title, title_of
+from zerostate.trace_analysis.reading.partial_traces import is_partial
 from zerostate.trace_analysis.reading.requests import AnalysedSpan
 from zerostate.trace_analysis.reading.standard_form import SpanFacts
 from zerostate.trace_analysis.reading.timed_spans import TimedSpan
@@ -113,4 +114,5 @@ def summary_of(trace: Trace) -> TraceSummary:
         ),
         root=(root.origin.service_name, root.span.name) if root else None,
         root_duration_ns=root.span.duration_ns if root else 0,
+        is_partial=any(map(is_partial, {span.trace_state for span in spans})),
     )

@@ -11,12 +11,15 @@ from zerostate.stack.otlp import StatusCode
 from zerostate.stack.store.model.records import ServiceSpans, Trace, TraceSummary
 from zerostate.stack.store.model.summaries import summary_of
 from zerostate.stack.store.queries.backend import SPANS, BackendSnapshot
+from zerostate.stack.store.queries.expressions import Column
+from zerostate.stack.traceql.syntax import Field, Intrinsic, Type
+from zerostate.trace_analysis.reading.partial_traces import PARTIAL_PATTERN
 
 _BY_SERVICE: Final = parse_one(
     f"""
     WITH span AS (
         SELECT trace_id, span_id, parent_id, service, operation, start_ns,
-            greatest(duration_ns, 0) AS lasted_ns, status,
+            greatest(duration_ns, 0) AS lasted_ns, status, state,
             CASE WHEN parent_id IS NULL
                 THEN concat(lpad(CAST(start_ns AS TEXT), 20, '0'), hex(span_id)) END AS place
         FROM {SPANS}
@@ -31,7 +34,8 @@ _BY_SERVICE: Final = parse_one(
         sum(CASE WHEN span.parent_id IS NOT NULL AND coalesce(named.copies, 0) = 0
             THEN 1 ELSE 0 END),
         min(span.place), arg_min(span.operation, span.place),
-        arg_min(span.lasted_ns, span.place)
+        arg_min(span.lasted_ns, span.place),
+        max(CASE WHEN regexp_matches(span.state, '{PARTIAL_PATTERN}') THEN 1 ELSE 0 END)
     FROM span
     LEFT JOIN named
         ON named.trace_id = span.trace_id AND named.span_id = span.parent_id
@@ -42,6 +46,7 @@ _BY_SERVICE: Final = parse_one(
     dialect="duckdb",
     into=exp.Select,
 )
+_COLUMNS: Final = {"state": Column(Field(Intrinsic.TRACE_STATE), Type.STRING)}
 
 
 def load_summaries(
@@ -56,7 +61,7 @@ def _query_summaries(
 ) -> dict[bytes, Trace]:
     if not trace_ids:
         return {}
-    rows = snapshot.of_traces(trace_ids).rows(_BY_SERVICE)
+    rows = snapshot.of_traces(trace_ids).rows(_BY_SERVICE, _COLUMNS)
     summaries: dict[bytes, Trace] = {}
     ambiguous: list[bytes] = []
     for trace_id, services in groupby(rows, key=lambda row: row[0]):
@@ -85,6 +90,7 @@ def _merge_services(services: Iterable[tuple[Any, ...]]) -> TraceSummary:
         root_keys,
         operations,
         durations,
+        partial_marks,
     ) = zip(*services, strict=True)
     roots = [
         (root_key, service, operation or "", int(duration_ns))
@@ -104,4 +110,5 @@ def _merge_services(services: Iterable[tuple[Any, ...]]) -> TraceSummary:
         orphan_count=int(sum(orphans)),
         root=(root[0], root[1]) if roots else None,
         root_duration_ns=root_duration_ns,
+        is_partial=any(partial_marks),
     )

@@ -46,6 +46,7 @@ from zerostate.stack.store import Reader, Trace
 from zerostate.stack.store.context.result_memory import TooManySpansError
 from zerostate.stack.store.model.logs import LogPage, LogQuery, LogReader
 from zerostate.stack.traceql.syntax import Attribute, Scope, TextSearch
+from zerostate.trace_analysis.reading.partial_traces import is_partial
 
 
 @final
@@ -97,13 +98,12 @@ class OutlinesApi:
             # The outline must load even if the attributes exceed the size limit of a result.
             with suppress(TooManySpansError):
                 trace = await self._reader.trace(trace_id)
+        omitted = OutlineSummaries(summariesOmitted=True)
+        if trace is None and await self._is_partial(trace_id, spans):
+            omitted["isPartial"] = True
 
         def respond() -> Response:
-            summaries = (
-                summary_fields(trace)
-                if trace
-                else OutlineSummaries(summariesOmitted=True)
-            )
+            summaries = summary_fields(trace) if trace else omitted
             outline = outline_columns(trace_id, spans)
             if states:
                 outline["states"] = states
@@ -112,6 +112,11 @@ class OutlinesApi:
             return columnar_response({**outline, **summaries})
 
         return await build_in_thread(respond)
+
+    async def _is_partial(self, trace_id: bytes, spans: pa.Table) -> bool:
+        """Return whether the first span is marked. All spans of a partial trace are."""
+        rows = await self._reader.spans(trace_id, spans["stored_id"][0].as_py())
+        return any(is_partial(row.span.trace_state) for row in rows)
 
     async def _unshared_parents(self, trace_id: bytes, spans: pa.Table) -> list[str]:
         """Return the ids of the missing parents that a peer does not return to a requester."""

@@ -49,13 +49,12 @@ _POINTER_BYTES: Final = 8
 
 OUTLINE: Final = (
     *("trace_id", "span_id", "parent_id", "operation", "kind", "start_ns"),
-    *("duration_ns", "status", "resource", "scope"),
+    *("duration_ns", "status", "resource", "scope", "trace_state"),
 )
 """The columns read for `TraceQuery.outlined`."""
 
 _OUTLINE_DEFAULTS: Final[dict[str, Any]] = {
     "attributes": None,
-    "trace_state": None,
     "status_message": None,
     "flags": 0,
     "dropped_attributes": 0,

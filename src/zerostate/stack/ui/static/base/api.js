@@ -18,6 +18,7 @@ import { withPrefix } from "./prefix.js";
  * @property {number} spanCount
  * @property {number} errorSpanCount
  * @property {number} orphanSpanCount
+ * @property {boolean} [isPartial] Whether it was not sampled, and has only failed or slow work.
  * @property {SummaryService[]} services
  */
 

@@ -102,13 +102,14 @@ function traceRow(summary, longestNs, colour) {
   const start = BigInt(summary.minStartTimeUnixNano);
   // A root span always has a service, but its name may be empty.
   const entry = entryService(summary);
+  const absence = summary.isPartial ? "Root span not sampled" : "Root span missing";
   const root = entry
     ? [
         untrustedName(titleName(summary) ?? "", "root-name"),
         statusMark(summary.title),
         untrustedText(titleService(summary.title, entry), "root-service"),
       ]
-    : [h("span", { class: "root-name absent" }, "Root span missing")];
+    : [h("span", { class: "root-name absent" }, absence)];
   const [ownNs, wholeNs] = [rootNs(summary), lengthNs(summary)];
   const title =
     wholeNs > ownNs * TOTAL_DURATION_FACTOR &&
@@ -187,7 +188,10 @@ function marks(summary) {
     : { class: "mark quiet", title: "Spans failed, but the request did not" };
   if (summary.errorSpanCount > 0)
     badges.push(h("span", look, plural(summary.errorSpanCount, "error")));
-  if (summary.orphanSpanCount > 0) {
+  if (summary.isPartial) {
+    const title = "Not sampled, so it has only the failed or slow work";
+    badges.push(h("span", { class: "mark quiet", title }, "partial"));
+  } else if (summary.orphanSpanCount > 0) {
     const title = "Spans with a missing parent";
     badges.push(
       h("span", { class: "mark orphan", title }, plural(summary.orphanSpanCount, "orphan")),
