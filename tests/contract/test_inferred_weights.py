@@ -147,6 +147,19 @@ def test_span_metrics_do_not_overweight_the_durations_of_kept_spans(query_store)
     assert row.durations.quantiles_ns([0.9, 0.91]) == expected_ns
 
 
+def test_span_metrics_are_an_estimate_if_only_some_octaves_are(query_store):
+    sampled = request(1, "GET", duration_ms=10)
+    slow = request(2, "GET", "ot=th:0", duration_ms=900)
+    query = MetricsQuery(first_minute=MINUTE, last_minute=MINUTE)
+
+    [row] = query_store(
+        [batch(of_service("web", sampled, slow))],
+        lambda reader: weighted(reader).operation_metrics(query),
+    )
+
+    assert row.durations.is_estimate
+
+
 def test_trace_state_is_a_field(query_store):
     text = '{ span:traceState =~ ".*zerostate=partial" } | count_over_time() by (name)'
 

@@ -349,6 +349,23 @@ async def test_each_program_has_its_own_limit_of_slowness(monkeypatch, autojump_
         assert states(scene.alice, "task.run") == [CERTAIN]
 
 
+async def test_running_task_is_judged_by_the_limit_of_its_program(
+    monkeypatch, autojump_clock
+):
+    now_ns = [time_ns()]
+    monkeypatch.setattr(durations, "UNKNOWN_LIMIT_NS", NS_PER_S)
+    for module in (verdicts, recorder_tracer, recorder_span):
+        monkeypatch.setattr(module, "time_ns", lambda: now_ns[0])
+    async with open_sampling() as scene:
+        for number in range(2 * durations.BATCH_SIZE):
+            with scene.tracer.trace_task(f"task-{number}") as span:
+                TaskSpanRecorder(span).program("render")
+                now_ns[0] += 3 * NS_PER_S
+                await trio.sleep(SWEEP_S)
+
+        assert states(scene.alice, "task.run") == [CERTAIN] * durations.BATCH_SIZE
+
+
 async def test_failed_task_does_not_wait_for_the_next_batch(monkeypatch):
     timeouts_ms = []
     async with open_sampling() as scene:

@@ -8,6 +8,7 @@ import pytest
 from kit.stack.cli_client import asked
 from kit.stack.partial_traces import KEPT, PARTIAL
 from kit.stack.recording import MYSQL, Recording, http
+from kit.stack.temp_store import query_client
 from kit.stack.views import view_of, views_of
 from zerostate.cli.trace import show
 from zerostate.stack.api.native.trace import outlines
@@ -100,6 +101,21 @@ def test_outline_of_a_large_trace_says_whether_it_is_partial(trace_state, monkey
 
     assert outline["summariesOmitted"]
     assert outline.get("isPartial", False) == (trace_state == PARTIAL)
+
+
+@pytest.mark.parametrize("trace_state", [KEPT, PARTIAL])
+def test_search_marks_a_partial_trace_that_has_no_orphans(trace_state):
+    spans = Recording()
+    spans.add("web GET /", 10, error="broken", trace_state=trace_state)
+    params = {
+        "query.startTimeMin": "2000-01-01T00:00:00Z",
+        "query.startTimeMax": "2100-01-01T00:00:00Z",
+    }
+
+    response = query_client(spans.batch()).get("/api/v3/trace-summaries", params=params)
+
+    [summary] = response.json()["summaries"]
+    assert summary.get("isPartial", False) == (trace_state == PARTIAL)
 
 
 def test_finding_of_kept_requests_is_not_extrapolated_to_sampled_ones():

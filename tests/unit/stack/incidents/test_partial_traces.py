@@ -10,6 +10,7 @@ from kit.stack.partial_traces import (
     keeping_failures,
     with_state,
 )
+from kit.stack.recording import Recording
 from kit.stack.spans import T0_NS
 from kit.stack.traffic import DATABASE, during, edited, stored_spans, traffic
 from zerostate.stack.otlp import Status, StatusCode
@@ -74,6 +75,24 @@ def test_failures_behind_a_proxy_that_only_samples_count_once():
     found = brief(_only(spans))
 
     assert (found.cause, found.failed) == (DATABASE, _AFFECTED)
+
+
+def test_failures_behind_a_proxy_count_if_no_sampled_trace_shows_their_outcome():
+    spans = Recording()
+    for at_s in range(400):
+        is_failing = 300 <= at_s < 340
+        top = spans.add("proxy GET", at_s, 0.03, is_exported=False)
+        spans.add(
+            "api GET /item",
+            at_s + 0.01,
+            parent=top,
+            error="broken" if is_failing else None,
+            trace_state=PARTIAL if is_failing else None,
+        )
+
+    [incident] = spans.incidents(400)
+
+    assert brief(incident).failed == 40
 
 
 def test_healthy_callee_of_timed_out_calls_is_not_said_to_hang():

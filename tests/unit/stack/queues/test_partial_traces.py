@@ -1,7 +1,7 @@
 """The figures of queues whose producers and consumers keep failed work that was not sampled."""
 
 from kit.stack.partial_traces import KEPT, PARTIAL
-from kit.stack.queues import Messages, figures_of, gaps_of, only
+from kit.stack.queues import Messages, ask, figures_of, gaps_of, get, only, rows
 
 
 def _healthy():
@@ -74,3 +74,27 @@ def test_wait_of_a_kept_delivery_has_the_weight_of_its_sampled_send():
 
     assert row["failed"] == 20
     assert row["waitP50Nano"] > 4 * 10**9
+
+
+def test_send_of_a_partial_trace_does_not_wait_behind_another_queue():
+    spans = _healthy().flow(range(0, 200, 10), queue="texts")
+    # By now the healthy messages are closed, so each partial send is the first of its queue.
+    for queue in ("mails", "texts"):
+        spans.send(1_250, queue, trace_state=PARTIAL)
+        spans.send(1_300, queue)
+
+    assert [row["waiting"] for row in rows(spans, 1_400).values()] == [1, 1]
+
+
+def test_send_of_a_partial_trace_does_not_wait_before_it_is_due():
+    spans = _healthy()
+    spans.send(300)
+    spans.send(310, trace_state=PARTIAL, facts={"celery.countdown": 7_200})
+
+    async def sent(analyses):
+        [row] = (await get(analyses))["queues"]
+        return (await get(analyses, f"queues/{row['id']}/messages"))["messages"]
+
+    states = [each["state"] for each in ask(spans, 1_000, sent)]
+
+    assert (len(states), states.count("waiting")) == (22, 1)
