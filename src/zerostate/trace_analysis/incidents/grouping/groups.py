@@ -100,18 +100,21 @@ def _by_cause(
     suspects: Mapping[Loss, SuspectedCause],
     periods: Mapping[Loss, int],
 ) -> list[Fault]:
-    """Merge the sets of slow or failed requests that have the same cause and show the same fault.
-
-    A set that fits several faults joins the most severe one.
-    """
-    by_server = defaultdict[str, list[Fault]](list)
-    singles = [
+    """Merge the sets of slow or failed requests that have the same cause and show the same fault."""
+    faults = [
         _fault_of(timeline, loss, suspect, periods[loss])
         for loss, suspect in suspects.items()
     ]
-    for new in sorted(
-        singles, key=lambda each: (each.loss.is_minor, -each.loss.impact)
-    ):
+    # A set may fit a fault only once that has been joined by a smaller one.
+    while len(joined := _joined(timeline, faults)) < len(faults):
+        faults = joined
+    return joined
+
+
+def _joined(timeline: Timeline, parts: Sequence[Fault]) -> list[Fault]:
+    """Join each part to the most severe fault that it fits, if any."""
+    by_server = defaultdict[str, list[Fault]](list)
+    for new in sorted(parts, key=lambda each: (each.loss.is_minor, -each.loss.impact)):
         faults = by_server[new.server]
         for at, fault in enumerate(faults):
             if _is_same_fault(timeline, fault, new):
@@ -153,13 +156,20 @@ def _is_same_fault(timeline: Timeline, fault: Fault, new: Fault) -> bool:
             if first.loss.is_delay
             else not second.is_within(first)
         )
-    has_same_error = fault.loss.error(timeline) == new.loss.error(timeline)
     # A busy host slows a service at any time, and so also before an unrelated failure.
     is_escalation = (
         first.loss.may_cause(second.loss)
         and first.main.mechanism is not Mechanism.STALLED_CALLER
     )
-    return is_escalation if first.loss.effect in DELAYS else has_same_error
+    # One outage refuses some callers, and lets others time out.
+    shares_error = not _errors(timeline, fault).isdisjoint(_errors(timeline, new))
+    return is_escalation if first.loss.effect in DELAYS else shares_error
+
+
+def _errors(timeline: Timeline, fault: Fault) -> set[str]:
+    """Return the fault's commonest error, even if it has no message, and that of each route."""
+    of_routes = {Loss([each]).error(timeline) for each in fault.symptoms}
+    return of_routes - {""} | {fault.loss.error(timeline)}
 
 
 def _outlasts_failures(slowdown: Fault, other: Fault) -> bool:

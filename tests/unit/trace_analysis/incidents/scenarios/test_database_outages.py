@@ -102,3 +102,25 @@ def test_workers_that_wait_for_a_failing_database_have_not_stopped(
 )
 def test_outage_of_a_database_does_not_hide_workers_that_have_stopped(options):
     assert _blamed(_with_outage(_worker(**options))) == [_DATABASE, "worker"]
+
+
+@pytest.mark.parametrize(("lag_s", "web_interval_s"), [(120, 2), (30, 6)])
+def test_late_caller_joins_an_outage_whose_callers_have_different_errors(
+    lag_s, web_interval_s
+):
+    spans = Recording()
+    for at_s in range(0, 1_200, 2):
+        is_down = 600 <= at_s < 900
+        refusal = {"error": "connection refused"} if is_down else {}
+        timeout = {"error": "connection timed out", "time_s": 3} if is_down else {}
+        if at_s % web_interval_s == 0:
+            spans.query("web GET /home", at_s, **refusal)
+        spans.query("mobile GET /feed", at_s, **timeout)
+        if 600 <= at_s < 600 + lag_s:
+            spans.add("admin GET /users", at_s)
+        else:
+            spans.query("admin GET /users", at_s, **refusal)
+
+    [incident] = spans.incidents(1_200)
+
+    assert incident["failedRequests"] == 300 + 300 // web_interval_s - lag_s // 2
