@@ -204,14 +204,18 @@ class Observer:
         cells = self._summary.cells.take(at)
         if self._effect is Effect.HANGING:
             return cells.compress(~has_flag(cells, Flag.IS_ORPHAN))
-        # The number of polls says nothing about the number of jobs, so background work
-        # counts once in each of the finest steps.
-        is_background = has_flag(cells, Flag.IS_ORPHAN | Flag.IS_BACKGROUND)
-        background = by_start(cells[is_background])
-        _, firsts = np.unique(background["start_s"] // STEP_S, return_index=True)
-        background = background.take(firsts)
-        background["count"] = background["weight"] = 1
-        return concatenate([cells[~is_background], background])
+        # Records are complete, however few spans are kept, so a step with any work counts
+        # at least once per second. The number of polls says nothing about that of jobs.
+        cells = by_start(cells)
+        is_served = ~has_flag(cells, Flag.IS_ORPHAN | Flag.IS_BACKGROUND)
+        _, firsts, steps = np.unique(
+            cells["start_s"] // STEP_S, return_index=True, return_inverse=True
+        )
+        idle = cells.take(firsts)
+        requests = np.bincount(steps, cells["weight"] * is_served).round()
+        idle["count"] = idle["weight"] = np.maximum(STEP_S - requests, 0)
+        idle["series"] = self.members.get(track, [0])[0]
+        return concatenate([cells[is_served], idle[idle["count"] > 0]])
 
     def _indexes(self, codes: list[int]) -> Array:
         if self._by_series is None:

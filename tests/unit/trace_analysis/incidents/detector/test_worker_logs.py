@@ -30,3 +30,16 @@ def test_new_error_of_a_polling_worker_is_an_incident(logged_s, expected, has_pa
     found = spans.incidents(600, logs=[records("login failed", logged_s, "worker")])
 
     assert briefs(found) == expected
+
+
+@pytest.mark.parametrize(
+    ("logged_s", "count"),
+    [(range(900, 1_020, 2), 1), (range(0, 1_500, 2), 0)],
+    ids=["new", "standing"],
+)
+def test_new_error_is_an_incident_although_few_spans_are_kept(logged_s, count):
+    spans = Recording().serve("worker send", range(0, 1_500, 150))
+
+    found = spans.incidents(1_500, logs=[records("login failed", logged_s, "worker")])
+
+    assert len(found) == count
