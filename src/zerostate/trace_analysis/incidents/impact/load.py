@@ -86,9 +86,10 @@ def new_demand(
         and rate_evidence(counts, totals) >= MIN_RANGE_EVIDENCE
     )
     # While a service hangs, its other requests cease, and that raises a route's share too.
-    if counts[1]:
-        route = rows[rows["series"] == code]
-        is_more_frequent &= bool(risen_rates(route, start_s, end_s, min_evidence=0))
+    added = own["weight"][own["start_s"] >= start_s - 1].sum()
+    usual = before["weight"][before["series"] == code].sum()
+    usual_rate = usual / max(start_s - before["start_s"][0], 1)
+    is_more_frequent &= bool(added / (end_s - start_s + 1) >= _MIN_RATIO * usual_rate)
     share, usual_share = (float(e[code] / e.sum()) for e in (busy_s, usual_s))
     # Requests that fail before they are routed only seem to be those of another route.
     is_more_frequent &= "/" in timeline.series[code].operation or bool(

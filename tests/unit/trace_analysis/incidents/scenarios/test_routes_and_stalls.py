@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from kit.stack.incidents import watched
+from kit.stack.recording import Recording
 from kit.stack.task_network import Network
 from unit.trace_analysis.incidents.scenarios.test_causes_among_peers import _blamed
 from unit.trace_analysis.incidents.scenarios.test_peer_incidents import (
@@ -254,3 +255,17 @@ def test_accepted_failures_of_checks_open_no_further_incident():
             return await stack.incidents(200)
 
     assert [each["status"] for each in asyncio.run(run())] == ["became_baseline"]
+
+
+def test_new_route_is_the_reason_although_it_starts_before_the_slowdown():
+    spans = Recording()
+    for at_s in range(400):
+        times_s = [at_s + 0.2, at_s + 0.5, at_s + 0.8]
+        spans.serve("web GET /page", times_s, 1 if 300 <= at_s < 390 else 0.02)
+        if 290 <= at_s < 390:
+            spans.serve("web GET /export", [at_s + 0.1, at_s + 0.6], 4)
+
+    [incident] = spans.incidents(400)
+
+    assert "GET /export" in incident["summary"]
+    assert incident["mechanism"]["kind"] == "more_load"
