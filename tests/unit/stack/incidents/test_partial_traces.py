@@ -95,6 +95,29 @@ def test_failures_behind_a_proxy_count_if_no_sampled_trace_shows_their_outcome()
     assert brief(incident).failed == 40
 
 
+def test_failures_that_only_one_caller_passes_on_count_by_their_share():
+    spans = Recording()
+    for number in range(480 * 4):
+        at_s, is_sampled = number / 4, number // 4 % 10 == 0
+        error = "broken" if 300 <= at_s < 400 else None
+        name, passed_on = ("feed", None) if number % 4 else ("checkout", error)
+        outer = {"trace_state": SAMPLED, "is_exported": is_sampled}
+        top = spans.add(f"{name} GET /", at_s, 0.03, error=passed_on, **outer)
+        kept = KEPT if is_sampled else PARTIAL
+        spans.add(
+            "api GET /price",
+            at_s + 0.01,
+            parent=top,
+            error=error,
+            trace_state=kept if error else SAMPLED,
+            is_exported=is_sampled or bool(error),
+        )
+
+    [incident] = spans.incidents(600)
+
+    assert (brief(incident).failed, incident["estimated"]) == (100, True)
+
+
 def test_healthy_callee_of_timed_out_calls_is_not_said_to_hang():
     error = Status(code=StatusCode.ERROR)
     spans = _with_web_fault(_traffic(), lambda span: _delayed(span, status=error))

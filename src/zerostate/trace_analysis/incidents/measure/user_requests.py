@@ -10,7 +10,11 @@ from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
 )
-from zerostate.trace_analysis.reading.columns.arrays import encode, largest_of
+from zerostate.trace_analysis.reading.columns.arrays import (
+    encode,
+    largest_of,
+    positions_in,
+)
 from zerostate.trace_analysis.reading.columns.messages import Attempts, next_attempts
 from zerostate.trace_analysis.reading.columns.spans import Array, find, roots, span_keys
 
@@ -198,7 +202,8 @@ class UserRequests:
     def _are_handled(self) -> Array:
         """Return a mask of the failures in partial traces that the missing caller has handled.
 
-        A caller that was not kept is healthy, or does not keep failures. Sampled traces show which.
+        A caller that was not kept is healthy, or does not keep failures. Sampled traces show how
+        often, so that share of an operation's failures is marked.
         """
         rows, series = self.rows, self.rows["series"]
         has_failed, weights = rows["request_failed"], rows["weight"]
@@ -210,7 +215,12 @@ class UserRequests:
         is_cut = (
             rows["is_partial"] & rows["lacks_caller"] & (self.callers == self._index)
         )
-        return np.asarray(is_cut & (handled > passed_on))
+        share = handled / np.maximum(handled + passed_on, 1)
+        is_cut &= has_failed
+        positions = positions_in(series * 2 + is_cut)
+        return np.asarray(
+            is_cut & ((positions + 1) * share // 1 > positions * share // 1)
+        )
 
     def _entry_points(
         self, at: Array, services: Array, is_cut: Array, is_inner: Array
