@@ -103,9 +103,12 @@ def _weights(fates: Array, measure: Measure) -> Array:
     """Return the sampling weights. A wait is known only if the spans at both ends were kept."""
     if measure is Measure.SENT:
         return fates["send_weight"]
-    if measure in (Measure.QUEUED, Measure.LEFT, Measure.WAIT):
-        heavier = np.maximum(fates["weight"], fates["send_weight"])
-        return np.asarray(heavier * ~fates["is_send_omitted"])
+    known = fates["weight"] * ~fates["is_send_omitted"]
+    if measure in (Measure.QUEUED, Measure.LEFT):
+        # A message keeps the weight with which it waited.
+        return np.where(fates["send"] >= 0, fates["send_weight"], known)
+    if measure is Measure.WAIT:
+        return np.asarray(np.maximum(known, fates["send_weight"]))
     return fates["weight"]
 
 

@@ -25,6 +25,7 @@ from zerostate.trace_analysis.queues.subscriptions import (
 )
 from zerostate.trace_analysis.queues.table import Table
 from zerostate.trace_analysis.reading.columns.arrays import (
+    combine,
     concatenate,
     encode,
     positions_in,
@@ -128,14 +129,14 @@ class Settlement:
         self._pool_of = self._pool_codes()
         fates = concatenate([delivered, self._undelivered()])
         self._judge_pending(fates)
-        self._follow_predecessors(fates)
+        predecessors = self._follow_predecessors(fates)
         is_abandoned = fates["state"] == State.WAITING
         is_abandoned &= self._pool_of[fates["lane"]] >= current
         fates["state"][is_abandoned] = State.ABANDONED
         fates["left_s"][is_abandoned] = np.maximum(fates["queued_s"], last_s)[
             is_abandoned
         ]
-        self._is_open = self._open_messages(fates)
+        self._is_open = self._open_messages(fates, predecessors)
         self.is_open: Final = self._is_open[fates["message"]]
         is_pending = np.isin(fates["state"], (State.WAITING, State.SCHEDULED))
         fates["state"][is_pending & ~self.is_open] = State.OVERFLOW
@@ -314,23 +315,28 @@ class Settlement:
         fates["state"][at[are_passed(pending, positions)]] = State.UNKNOWN
         fates["state"][at[queued_s > self._until_s + EXPORT_DELAY_S]] = State.SCHEDULED
 
-    def _follow_predecessors(self, fates: Array) -> None:
+    def _follow_predecessors(self, fates: Array) -> Array:
         """Let each undelivered send of a partial trace wait as long as the known message before it.
 
         The sampled sends of kept work have the weight 1, so they do not stand for these.
+        Return the indexes of the known messages behind which any has waited.
         """
         is_omitted = fates["is_end_omitted"] & (fates["last"] < 0)
         if not is_omitted.any():
-            return
-        pools, queued_s = self._pool_of[fates["lane"]], fates["queued_s"]
-        order = np.lexsort((is_omitted, queued_s, pools))
-        is_known = ~fates["is_end_omitted"][order]
-        before = order[np.maximum.accumulate(np.arange(len(order)) * is_known)]
-        is_behind = is_omitted[order] & (pools[before] == pools[order])
+            return np.empty(0, int)
+        partitions = self._rows["partition"][fates["send"]]
+        _, places = combine(self._pool_of[fates["lane"]], fates["broker"], partitions)
+        queued_s = fates["queued_s"]
+        order = np.lexsort((is_omitted, queued_s, places))
+        is_known = ~fates["is_end_omitted"] & (fates["send"] >= 0)
+        before = order[np.maximum.accumulate(np.arange(len(order)) * is_known[order])]
+        is_behind = is_omitted[order] & is_known[before]
+        is_behind &= places[before] == places[order]
         is_behind &= queued_s[order] <= self._until_s + EXPORT_DELAY_S
         at, before = order[is_behind], before[is_behind]
         fates["left_s"][at] = np.maximum(queued_s[at], fates["left_s"][before])
         fates["state"][at[fates["state"][before] == State.WAITING]] = State.WAITING
+        return np.asarray(before[fates["left_s"][at] > queued_s[at]])
 
     def _messages(self) -> Array:
         """Return the ``message`` of each event. One that belongs to none has its own index."""
@@ -339,7 +345,7 @@ class Settlement:
         messages[jobs.members] = of_jobs[jobs.owners]
         return messages
 
-    def _open_messages(self, fates: Array) -> Array:
+    def _open_messages(self, fates: Array, predecessors: Array) -> Array:
         """Return a mask of the events that stand for an open message.
 
         If they have too many events, the waiting ones remain, and of those the oldest of each queue.
@@ -350,10 +356,8 @@ class Settlement:
         backoffs_s = _MAX_BACKOFF_RATIO * (fates["ended_s"] - fates["started_s"])
         limits_s[is_failed] = np.maximum(limits_s, backoffs_s)[is_failed]
         last_s = np.fmax(fates["ended_s"], fates["queued_s"])
-        # These must close while their predecessors are still among the events.
-        is_behind = (fates["state"] == State.UNSAMPLED) & (fates["last"] < 0)
-        last_s[is_behind] = fates["left_s"][is_behind]
-        limits_s[is_behind] = _OPEN_S[State.DONE]
+        # A message stays open as long as those whose wait follows from it.
+        limits_s[predecessors] = limits_s[predecessors].clip(_OPEN_S[State.UNSAMPLED])
         is_open = np.zeros(len(self._rows), bool)
         is_open[fates["message"][last_s + limits_s > self._until_s]] = True
         events = np.bincount(self._messages(), minlength=len(is_open))

@@ -1,6 +1,8 @@
 """The figures of queues whose producers and consumers keep failed work that was not sampled."""
 
-from kit.stack.partial_traces import KEPT, PARTIAL
+import pytest
+
+from kit.stack.partial_traces import KEPT, PARTIAL, SAMPLED
 from kit.stack.queues import Messages, ask, figures_of, gaps_of, get, only, rows
 
 
@@ -98,3 +100,42 @@ def test_send_of_a_partial_trace_does_not_wait_before_it_is_due():
     states = [each["state"] for each in ask(spans, 1_000, sent)]
 
     assert (len(states), states.count("waiting")) == (22, 1)
+
+
+async def _history(analyses):
+    [row] = (await get(analyses))["queues"]
+    return await get(analyses, f"queues/{row['id']}")
+
+
+@pytest.mark.parametrize("now_s", [1_000, 6_000])
+def test_past_backlog_of_kept_sends_has_its_size_after_the_deliveries(now_s):
+    spans = _healthy()
+    for message in _kept_sends(spans):
+        spans.deliver(message, 600, trace_state=SAMPLED)
+
+    points = ask(spans, now_s, _history)["points"]
+
+    assert max(round(each["waiting"]) for each in points) == 100
+
+
+def test_send_of_a_partial_trace_waits_only_in_a_stalled_partition():
+    spans = Messages()
+    for number in range(400):
+        facts = {"messaging.destination.partition.id": str(number % 2)}
+        is_sampled = number % 11 == 0
+        state = KEPT if is_sampled else PARTIAL
+        message = spans.send(number, facts=facts, trace_state=state)
+        if is_sampled and (number % 2 or number < 198):
+            spans.deliver(message, number + 0.1, facts=facts, trace_state=SAMPLED)
+
+    partitions = ask(spans, 420, _history)["partitions"]
+
+    assert sorted(each["total"]["waiting"] for each in partitions) == [0, 101]
+
+
+def test_late_failure_of_a_partial_trace_has_its_wait():
+    spans = Messages().flow(range(0, 1_500, 10))
+    for at_s in range(201, 301, 10):
+        spans.deliver(spans.send(at_s, trace_state=PARTIAL), at_s + 900, error="broken")
+
+    assert only(spans, 2_000)["waitP95Nano"] > 800 * 10**9
