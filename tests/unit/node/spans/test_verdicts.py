@@ -349,8 +349,9 @@ async def test_each_program_has_its_own_limit_of_slowness(monkeypatch, autojump_
         assert states(scene.alice, "task.run") == [CERTAIN]
 
 
-async def test_running_task_is_judged_by_the_limit_of_its_program(
-    monkeypatch, autojump_clock
+@pytest.mark.parametrize("load_s", [0, 2])
+async def test_running_task_is_judged_by_a_learned_limit(
+    load_s, monkeypatch, autojump_clock
 ):
     now_ns = [time_ns()]
     monkeypatch.setattr(durations, "UNKNOWN_LIMIT_NS", NS_PER_S)
@@ -359,6 +360,8 @@ async def test_running_task_is_judged_by_the_limit_of_its_program(
     async with open_sampling() as scene:
         for number in range(2 * durations.BATCH_SIZE):
             with scene.tracer.trace_task(f"task-{number}") as span:
+                now_ns[0] += load_s * NS_PER_S
+                await trio.sleep(SWEEP_S)
                 TaskSpanRecorder(span).program("render")
                 now_ns[0] += 3 * NS_PER_S
                 await trio.sleep(SWEEP_S)

@@ -114,6 +114,9 @@ class LocalTraces:
         usual = self._durations.of(local.name + local.variant)
         is_slow = local.end_ns - local.start_ns > usual.limit_ns
         usual.observe(local.start_ns, local.end_ns)
+        if local.variant:
+            # This limit applies to running work until its variant is known.
+            self._durations.of(local.name).observe(local.start_ns, local.end_ns)
         return Reason.SLOW if is_slow else local.reason
 
     def decide(self, local: LocalTrace, reason: Reason) -> None:
