@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from kit.stack.recording import Recording
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span
 from zerostate.stack.derived.inferred_rates import InferredRates, key_of
 from zerostate.stack.derived.weighted_rollups import with_inferred_weights
@@ -158,6 +159,21 @@ def test_span_metrics_are_an_estimate_if_only_some_octaves_are(query_store):
     )
 
     assert row.durations.is_estimate
+
+
+def test_call_metrics_do_not_overweight_the_durations_of_kept_calls(query_store):
+    spans = Recording()
+    for at_s in range(9):
+        spans.query("web GET", at_s, 0.01)
+    for at_s in range(10, 20):
+        spans.query("web GET", at_s, 0.9, trace_state="ot=th:0")
+    query = MetricsQuery(first_minute=MINUTE, last_minute=MINUTE)
+
+    [edge] = query_store([spans.batch()], lambda e: weighted(e).call_metrics(query))
+
+    assert edge.client_durations.weight == pytest.approx(100)
+    expected_ns = pytest.approx([10 * MS_NS, 900 * MS_NS], rel=0.01)
+    assert edge.client_durations.quantiles_ns([0.9, 0.91]) == expected_ns
 
 
 def test_trace_state_is_a_field(query_store):

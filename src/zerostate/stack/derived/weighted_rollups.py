@@ -29,8 +29,8 @@ _LEAD_MINUTES: Final = 60
 """How long before a range the spans that end in it may have started, to get their weight."""
 
 
-_Spans: TypeAlias = tuple[Service, bool]
-"""The spans of a service with, or without, an error status."""
+_Spans: TypeAlias = tuple[Service, bool, int | None]
+"""The spans of a service with, or without, an error status, in one octave of durations or in all."""
 
 
 def with_inferred_weights(reader: Reader, rates: InferredRates) -> Reader:
@@ -111,9 +111,15 @@ class _WeightedReader(ForwardingReader):
         stored = defaultdict[_Spans, float](float)
         estimated = defaultdict[_Spans, float](float)
         for row, estimate in await self._rows_with_estimates(totals):
-            own = Service(row.service, row.namespace), row.status == StatusCode.ERROR
-            stored[own] += row.durations.weight
-            estimated[own] += estimate.weight
+            service = Service(row.service, row.namespace)
+            is_error = row.status == StatusCode.ERROR
+            counts = zip(
+                estimate.buckets, row.durations.counts, estimate.counts, strict=True
+            )
+            for bucket, count, weight in counts:
+                for octave in (None, bucket // BUCKETS_PER_OCTAVE):
+                    stored[service, is_error, octave] += count
+                    estimated[service, is_error, octave] += weight
         return {each: estimated[each] / stored[each] for each in stored}
 
     def _parts(self, query: MetricsQuery) -> list[MetricsQuery]:
@@ -131,10 +137,6 @@ def _mean_weight(total: float, part: float, of_part: float, of_rest: float) -> f
     return of_rest + (of_part - of_rest) * part / total
 
 
-def _weighted(durations: Durations, weight: float) -> Durations:
-    return durations if weight == 1 else durations.scaled(weight)
-
-
 def _estimate(
     stored: Durations, final: Mapping[int, float], weight: float
 ) -> Durations:
@@ -143,18 +145,26 @@ def _estimate(
     Slow work is kept for certain, so one mean weight would raise the percentiles.
     """
     if not final:
-        return _weighted(stored, weight)
-    buckets, counts = np.array(stored.buckets), np.array(stored.counts, float)
-    octaves = buckets // BUCKETS_PER_OCTAVE
-    totals = np.bincount(octaves, counts)
+        return stored if weight == 1 else stored.scaled(weight)
+    octaves = _octaves(stored)
+    totals = np.bincount(octaves, stored.counts)
     ratios = [_mean_weight(totals[n], final.get(n, 0), 1, weight) for n in octaves]
-    scaled = counts * ratios
-    middles_ns = np.array([bucket_lower_bound_ns(each + 0.5) for each in buckets])
-    total_ns = stored.total_ns * (scaled @ middles_ns) / (counts @ middles_ns)
-    is_estimate = stored.is_estimate or max(ratios) != 1
-    return Durations(
-        round(total_ns), stored.buckets, tuple(scaled.tolist()), is_estimate
-    )
+    return _by_bucket(stored, ratios)
+
+
+def _octaves(durations: Durations) -> list[int]:
+    return [each // BUCKETS_PER_OCTAVE for each in durations.buckets]
+
+
+def _by_bucket(stored: Durations, ratios: Sequence[float]) -> Durations:
+    """Multiply each count by its ratio."""
+    if all(each == 1 for each in ratios):
+        return stored
+    counts = np.multiply(stored.counts, ratios)
+    middles_ns = [bucket_lower_bound_ns(each + 0.5) for each in stored.buckets]
+    growth = np.dot(counts, middles_ns) / np.dot(stored.counts, middles_ns)
+    total_ns = round(stored.total_ns * growth)
+    return Durations(total_ns, stored.buckets, tuple(counts.tolist()), is_estimate=True)
 
 
 def _measuring_service(edge: CallMetrics) -> Service:
@@ -167,16 +177,22 @@ def _weighted_edge(
     edge: CallMetrics, weights: Mapping[_Spans, float], minute: int
 ) -> CallMetrics:
     service = _measuring_service(edge)
-    of_others = weights.get((service, False), weights.get((service, True), 1))
-    of_failed = weights.get((service, True), of_others)
+    of_errors = weights.get((service, True, None))
+    of_others = weights.get((service, False, None), of_errors or 1)
+    of_failed = of_errors or of_others
     calls = max(edge.client_durations.weight, edge.server_durations.weight)
-    weight = _mean_weight(calls, edge.failed, of_failed, of_others)
+    failed_share = min(1, edge.failed / calls) if calls else 0
+
+    def estimate(stored: Durations) -> Durations:
+        own = (weights.get((service, False, n), of_others) for n in _octaves(stored))
+        return _by_bucket(stored, [e + (of_failed - e) * failed_share for e in own])
+
     return replace(
         edge,
         minute=minute,
         failed=edge.failed * of_failed,
-        client_durations=_weighted(edge.client_durations, weight),
-        server_durations=_weighted(edge.server_durations, weight),
+        client_durations=estimate(edge.client_durations),
+        server_durations=estimate(edge.server_durations),
     )
 
 

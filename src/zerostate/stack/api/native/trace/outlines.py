@@ -114,8 +114,8 @@ class OutlinesApi:
         return await build_in_thread(respond)
 
     async def _is_partial(self, trace_id: bytes, spans: pa.Table) -> bool:
-        """Return whether the first span is marked. All spans of a partial trace are."""
-        rows = await self._reader.spans(trace_id, spans["stored_id"][0].as_py())
+        """Return whether the last span is marked. The root may be that of another SDK."""
+        rows = await self._reader.spans(trace_id, spans["stored_id"][-1].as_py())
         return any(is_partial(row.span.trace_state) for row in rows)
 
     async def _unshared_parents(self, trace_id: bytes, spans: pa.Table) -> list[str]:
