@@ -7,8 +7,10 @@ from opentelemetry.trace import Link, SpanContext, SpanKind
 from opentelemetry.util.types import AttributeValue
 from typing_extensions import override
 
+from zerostate.telemetry.sampling.basic import ConsistentProbability, ParentBased
 from zerostate.telemetry.sampling.contract import Decision, Sampler
-from zerostate.telemetry.sampling.restart import with_sender_randomness
+from zerostate.telemetry.sampling.restart import sender_of, with_sender_randomness
+from zerostate.telemetry.sampling.senders import Senders
 
 
 @final
@@ -21,6 +23,8 @@ class ByOutcome:
 
     def __init__(self, head: Sampler) -> None:
         self.head: Final = head
+        root = head.root if isinstance(head, ParentBased) else None
+        self._senders = Senders() if isinstance(root, ConsistentProbability) else None
 
     def decide(
         self,
@@ -33,13 +37,17 @@ class ByOutcome:
         links: Sequence[Link],
     ) -> Decision:
         is_job = parent is None and kind is SpanKind.CONSUMER
+        if is_job and (sender := sender_of(links)):
+            if self._senders and (decision := self._senders.decide(sender)):
+                return decision
+            links = with_sender_randomness(sender, links)
         return self.head.decide(
             parent=parent,
             trace_id=trace_id,
             name=name,
             kind=kind,
             attributes=attributes,
-            links=with_sender_randomness(links) if is_job else links,
+            links=links,
         )
 
     @override

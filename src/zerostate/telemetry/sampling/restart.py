@@ -46,14 +46,17 @@ def restart_randomness(links: Sequence[Link]) -> int | None:
     return None
 
 
-def with_sender_randomness(links: Sequence[Link]) -> Sequence[Link]:
-    """Return the links of a job, so that it inherits the randomness of its first sender.
-
-    The links of a restarted trace are unchanged, because the trust policy has decided for them.
-    """
+def sender_of(links: Sequence[Link]) -> SpanContext | None:
+    """Return a job's first sender, unless the trust policy has restarted its trace."""
     if not links or isinstance(links[0].context.trace_state, RestartState):
-        return links
-    sender = links[0].context
+        return None
+    return links[0].context if links[0].context.is_valid else None
+
+
+def with_sender_randomness(
+    sender: SpanContext, links: Sequence[Link]
+) -> Sequence[Link]:
+    """Return the links of a job, so that it inherits the randomness of `sender`, the first."""
     state = restart_trace_state(sender)
     marked = SpanContext(
         sender.trace_id, sender.span_id, sender.is_remote, sender.trace_flags, state

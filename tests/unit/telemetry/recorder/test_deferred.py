@@ -2,6 +2,7 @@
 
 import gc
 import weakref
+from random import Random
 
 import pytest
 from opentelemetry.trace import Link, SpanContext, SpanKind, TraceFlags
@@ -12,6 +13,7 @@ from zerostate.telemetry.recorder.bits import DISCARDED, SAMPLED
 from zerostate.telemetry.recorder.deferred import local_trace, local_traces
 from zerostate.telemetry.sampling import budget, durations, parent_based
 from zerostate.telemetry.sampling.by_outcome import ByOutcome
+from zerostate.telemetry.sampling.otel_state import otel_state, probability_of
 from zerostate.telemetry.sampling.restart import RestartState
 from zerostate.telemetry.serving.generic_spans import pass_on_identity
 from zerostate.telemetry.settings.effective import resolve
@@ -327,6 +329,38 @@ def test_job_is_sampled_with_its_sender(process):
     sampled = [each.trace_flags.sampled for each in senders]
     assert [each.trace_flags.sampled for each in jobs] == sampled
     assert any(sampled)
+
+
+def _foreign_senders(rate):
+    """Return contexts as a proxy's sampler gives them: by other bits, and without a threshold."""
+    random = Random(7)
+    flags = (TraceFlags(random.random() < rate) for _ in range(2_000))
+    return [SpanContext(random.getrandbits(128), 1, True, each) for each in flags]
+
+
+@pytest.mark.parametrize("rate", [0.02, 0.1, 1])
+def test_job_follows_the_sender_of_another_sdk_and_stands_for_the_others(rate):
+    process = Process(rate=0.1)
+    senders = _foreign_senders(rate)
+    sampled = [at for at, each in enumerate(senders) if each.trace_flags.sampled]
+
+    jobs = [_job(process, each).get_span_context() for each in senders]
+
+    later = {at: jobs[at] for at in range(sampled[0] + 1, len(jobs))}
+    kept = {at: each for at, each in later.items() if each.trace_flags.sampled}
+    assert list(kept) == sampled[1:]
+    states = [otel_state(each.trace_state) for each in kept.values()]
+    total = sum(1 / probability_of(each.threshold) for each in states)
+    assert total == pytest.approx(sampled[-1] - sampled[0], rel=0.001)
+    assert all(each.randomness >= each.threshold for each in states)
+
+
+def test_first_job_of_a_process_is_sampled_at_its_own_rate():
+    sender = SpanContext(HIGH_ID, 1, True, TraceFlags(1))
+
+    job = _job(Process(rate=0.25), sender).get_span_context()
+
+    assert probability_of(otel_state(job.trace_state).threshold) == 0.25
 
 
 @pytest.mark.parametrize("time_s", [0, 2])
