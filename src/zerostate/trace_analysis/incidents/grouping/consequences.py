@@ -288,7 +288,8 @@ def _explains_backlog(
     if cause.is_silence or cause.symptoms[0].series.signal is Signal.QUEUE:
         return False
     # Even a mild slowdown overloads a busy consumer, but then the backlog starts with it.
-    if cause.loss.is_minor and fault.start_s > cause.start_s + AFTERMATH_S:
+    is_mild = cause.loss.is_minor or cause.loss.is_far_milder(fault.loss)
+    if is_mild and fault.start_s > cause.start_s + AFTERMATH_S:
         return False
     # A producer that was held up sends its messages at once when it is released.
     is_released = abs(fault.start_s - cause.end_s) <= IMMEDIATE_S

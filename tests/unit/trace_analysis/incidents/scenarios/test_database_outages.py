@@ -124,3 +124,16 @@ def test_late_caller_joins_an_outage_whose_callers_have_different_errors(
     [incident] = spans.incidents(1_200)
 
     assert incident["failedRequests"] == 300 + 300 // web_interval_s - lag_s // 2
+
+
+def test_earlier_slowdown_of_the_database_does_not_absorb_a_stop_of_the_workers():
+    spans, free_s = Jobs(), 0
+    for at_s in _TIMES:
+        query_s = 0.4 if 300 <= at_s < 800 else 0.01
+        begin_s = max(free_s, at_s + 0.01)
+        begin_s = 510 if 420 <= begin_s < 510 else begin_s
+        job = spans.run(spans.send(at_s), begin_s, query_s + 0.01)
+        call(spans, job, "worker query", query_s, facts=_QUERY)
+        free_s = begin_s + query_s + 0.01
+
+    assert _blamed(spans) == [_DATABASE, "worker"]
