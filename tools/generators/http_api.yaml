@@ -78,6 +78,7 @@ parameters:
   figure: "`sent` (the default), `done`, `retried`, `failed`, `deadLettered`, `waiting`, `scheduled`, `unknown`, `untracedSends`, or `waited` for the messages behind the percentiles"
   partition: the number of a partition, or -1 for the messages that have none
   minWait: with `figure=waited`, the shortest wait, such as `2s`; it is rounded down like a percentile
+  offset@affected: the number of rows to skip
   offset@messages: the number of messages to skip
   database: the name of a database in the service graph
   destination: the `name` of a saved destination
@@ -416,6 +417,13 @@ sections:
       summary: One incident, whatever its time. Its `status` is `withdrawn` if later telemetry no longer shows it. 404 if it has expired or its spans were deleted.
       query: traces affected wait
       returns: Incident
+    /api/zs/incidents/{incident_id}/affected/{group}:
+      summary: The next 100 of an incident's affected `users` or `tenants`, by their requests. 404 if no span identifies any.
+      query: offset@affected
+      returns: AffectedGroup
+    /api/zs/incidents/{incident_id}/affected/{group}/csv:
+      summary: All of them, with an apostrophe before any id that a spreadsheet would evaluate.
+      media: text/csv
     /api/zs/incidents/{incident_id}/changes:
       summary: The `logs` and OTLP `metrics` of `services` that changed with an incident. `before` and `during` are records per second, or medians. `values` has the steps of the incident's `series`.
       query: wait

@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final, final
@@ -17,7 +18,9 @@ from zerostate.stack.store.capabilities.analysis import (
     Sample,
     SpanRange,
     TraceSize,
+    TraceValues,
     distinct_schema,
+    values_schema,
 )
 from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.context.result_memory import TooManySpansError
@@ -142,6 +145,27 @@ class PlainAnalysis:
         schema = distinct_schema(strings, numbers)
         rows = [dict(zip(schema.names, each, strict=True)) for each in found]
         return pa.Table.from_pylist(rows[:limit], schema)
+
+    async def trace_values(self, spans, marked, keys, timeout_s) -> TraceValues:
+        async def count(condition):
+            query = spans._replace(condition=condition).query(_MAX_SAMPLED_SPANS)
+            page = await self._reader.find_spans(replace(query, timeout_s=timeout_s))
+            return Counter(row.span.trace_id for row in page.spans)
+
+        counts = await count(spans.condition)
+        marks = await count(all_of(spans.condition, marked))
+        rows = [
+            {"trace_id": key, "start_ns": row.span.start_ns, **own}
+            | {"service": row.origin.service_name}
+            for key, trace in (await self.traces(list(counts))).items()
+            for row in trace.spans
+            if (own := {k: str(v) for k, v in row.span.attributes if k in keys})
+        ]
+        return TraceValues(
+            [(key, counts[key], marks[key]) for key in counts],
+            pa.Table.from_pylist(rows, values_schema(keys)),
+            is_complete=True,
+        )
 
     async def _population(
         self, spans: SpanRange, condition: Expression | None

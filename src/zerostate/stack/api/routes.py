@@ -10,6 +10,7 @@ from zerostate.stack.api.jaeger.monitor import MonitorApi
 from zerostate.stack.api.jaeger.transform import transform
 from zerostate.stack.api.jaeger.v1 import V1Api
 from zerostate.stack.api.jaeger.v3 import V3Api
+from zerostate.stack.api.native.affected_users import AffectedUsersApi
 from zerostate.stack.api.native.compare import CompareApi
 from zerostate.stack.api.native.durations import DurationsApi
 from zerostate.stack.api.native.error_groups import ErrorGroupsApi
@@ -89,6 +90,7 @@ def query_routes(
     routes = [
         # First, because routes are tried in order and these have the cheapest requests.
         *V1Api(reader, clock).routes(),
+        *AffectedUsersApi(analyses.incidents).routes(),
         *CompareApi(reader, clock, logs, metrics).routes(),
         *CriticalPathApi(live).routes(),
         *DurationsApi(weighted, clock, analyses.requests).routes(),

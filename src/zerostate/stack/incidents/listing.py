@@ -1,4 +1,4 @@
-"""Queries of the stored incidents. Only `add_affected` reads spans."""
+"""Queries of the stored incidents. Only those about affected users read spans."""
 
 import asyncio
 import re
@@ -12,7 +12,11 @@ from zerostate.stack.derived.schemas import ConcurrentChanges
 from zerostate.stack.incidents import schemas
 from zerostate.stack.incidents.acceptances import accept
 from zerostate.stack.incidents.acknowledgements import OPEN, Acknowledgements
-from zerostate.stack.incidents.affected_users import AffectedUsersReader
+from zerostate.stack.incidents.affected_users import (
+    SUMMARY_TIMEOUT_S,
+    AffectedUsers,
+    AffectedUsersReader,
+)
 from zerostate.stack.incidents.concurrent_changes import period_ns, periods_of
 from zerostate.stack.incidents.display_names import displayed_change, displayed_incident
 from zerostate.stack.incidents.encoding import (
@@ -32,6 +36,7 @@ from zerostate.stack.incidents.stopped_environments import (
 from zerostate.stack.incidents.tracker import Results
 from zerostate.stack.store import Reader
 from zerostate.stack.store.aggregates.span_metrics import minutes_of
+from zerostate.stack.store.model.records import DEFAULT_TIMEOUT_S
 from zerostate.stack.triage.store import TriageStore
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.incidents.episodes.charts import Chart
@@ -134,17 +139,27 @@ class IncidentListing:
         """Add the users and tenants to those incidents whose spans identify any."""
         if self._reader is None:
             return
-        users = AffectedUsersReader(self._reader)
+        users = AffectedUsersReader(self._reader, SUMMARY_TIMEOUT_S)
         for body in bodies:
             if not (found := self._resolve(body["id"])):
                 continue
-            now_s = self.evaluator.data.now_s()
-            end_s = found[0].end_s if body["endTimeUnixNano"] else now_s
-            if affected := await users.read(found[0], end_s):
+            if affected := await users.summary(found[0], self._end_s(found[0])):
                 body["affected"] = affected
                 brief = body["brief"]
                 who = [*brief["who"], schemas.BriefLine(text=affected["summary"])]
                 body["brief"] = {**brief, "who": who}
+
+    async def affected_users(self, incident_id: str) -> AffectedUsers | None:
+        """Return all users and tenants of an incident. Raises like `AffectedUsersReader.read`."""
+        found = await self._find(incident_id, waits=False)
+        if not (found and self._reader):
+            return None
+        users = AffectedUsersReader(self._reader, DEFAULT_TIMEOUT_S)
+        return await users.read(found[0], self._end_s(found[0]))
+
+    def _end_s(self, incident: Incident) -> float:
+        is_ongoing = incident.status(self._as_of_s()) is Status.ONGOING
+        return self.evaluator.data.now_s() if is_ongoing else incident.end_s
 
     async def _has_spans(self, incident: Incident) -> bool:
         minutes = await self.evaluator.data.sources.samples.minute_counts()

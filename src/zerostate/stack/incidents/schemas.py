@@ -96,6 +96,7 @@ class AffectedIdentity(TypedDict):
     affected: int
     failed: int
     traces: str
+    failedTraces: NotRequired[str]
 
 
 class AffectedGroup(TypedDict):

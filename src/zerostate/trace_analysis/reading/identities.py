@@ -17,6 +17,7 @@ _MIN_DISTINCT_CHARS: Final = 4
 _PLACEHOLDERS: Final = frozenset(
     (
         *("", "-", "null", "nil", "none", "undefined", "unknown", "n/a"),
+        *("true", "false"),
         *("anonymous", "anonymoususer", "anon", "guest", "unauthenticated"),
         *("0", "-1", "00000000-0000-0000-0000-000000000000"),
         *(MASK.lower(), "filtered", "masked", "hidden", "scrubbed"),

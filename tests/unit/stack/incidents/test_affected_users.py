@@ -1,17 +1,24 @@
 """The users and tenants that an incident affected, in responses and notifications."""
 
 import asyncio
+import csv
+import io
 import json
 
 import pytest
+from starlette.applications import Starlette
 
 from kit.stack.incidents import erase, stored, watched
 from kit.stack.notifier import notifier
 from kit.stack.recording import Recording
+from kit.stack.response_schemas import checked_client
 from kit.stack.temp_store import query_client
 from zerostate.cli.stack.incidents import incident_lines
+from zerostate.stack.api.native.affected_users import AffectedUsersApi
 from zerostate.stack.incidents import affected_users
 from zerostate.stack.otlp import SpanKind
+from zerostate.stack.selection import incident_queries
+from zerostate.stack.store.queries import trace_values
 from zerostate.trace_analysis.incidents.grouping import affected
 from zerostate.trace_analysis.reading.identities import Identified, identities_by_trace
 
@@ -112,44 +119,110 @@ def test_sampled_traces_give_a_lower_bound():
     assert found["summary"] == "It affected at least 4 users and at least 3 tenants."
 
 
-@pytest.mark.parametrize(
-    ("module", "limit"),
-    [
-        (affected, "MAX_TRACES"),
-        (affected_users, "MAX_TRACES"),
-        (affected_users, "_BATCH_SPANS"),
-    ],
-)
-def test_partly_examined_incident_gives_a_lower_bound(monkeypatch, module, limit):
-    monkeypatch.setattr(module, limit, 10)
+@pytest.fixture
+def _few_ids(monkeypatch):
+    """Let the incidents of `shop` have too many requests for a list of ids."""
+    for module in (affected, affected_users, incident_queries):
+        monkeypatch.setattr(module, "MAX_TRACES", 5)
 
+
+@pytest.mark.usefixtures("_few_ids")
+def test_requests_beyond_the_stored_ids_count():
     users = affected_of(shop(customers))["users"]
 
-    assert (users["precision"], users["count"]) == ("lower_bound", 2)
-    assert users["identifiedRequests"] == 10
+    assert (users["precision"], users["identifiedRequests"]) == ("exact", 60)
+    assert ranking(users) == [("heavy", 30), *((f"user-{n}", 10) for n in (15, 16, 17))]
 
 
-@pytest.mark.parametrize("user", [4711, "4711", 2**60, 'a"\\ } b'])
-def test_query_finds_the_traces_of_the_user(user):
-    spans = shop(lambda at_s: {"user.id": user if at_s % 10 == 0 else ""})
-    found = affected_of(spans)
+def test_partly_examined_incident_gives_a_lower_bound(monkeypatch):
+    monkeypatch.setattr(trace_values, "MAX_VALUE_ROWS", 10)
+
+    assert affected_of(shop(customers))["users"]["precision"] == "lower_bound"
+
+
+def _searched(spans, found, key):
     params = {
-        "q": found["users"]["mostAffected"][0]["traces"],
+        "q": found["users"]["mostAffected"][0][key],
         "start": found["startUnixSeconds"],
         "end": found["endUnixSeconds"],
         "limit": 200,
     }
+    return query_client(spans).get("/tempo/api/search", params=params).json()["traces"]
 
-    response = query_client(spans).get("/tempo/api/search", params=params)
 
-    assert len(response.json()["traces"]) == 50
+@pytest.mark.usefixtures("_few_ids")
+@pytest.mark.parametrize("user", [4711, "4711", 2**60 + 1, 'a"\\ } b'])
+def test_query_finds_the_affected_traces_of_a_user_on_an_inner_span(user):
+    spans = shop(
+        lambda _: {}, inner=lambda at_s: {"user.id": "" if at_s % 10 else user}
+    )
+
+    found = affected_of(spans)
+
+    assert ranking(found["users"]) == [(str(user), 6)]
+    assert len(_searched(spans, found, "traces")) == 6
+
+
+def test_user_has_separate_queries_for_affected_and_for_failed_requests():
+    spans = Recording()
+    for at_s in range(500):
+        error = "timeout" if 330 <= at_s < 350 else None
+        time_s = 3 if at_s in FAULT_S else 0.02
+        spans.add("web GET /", at_s, time_s, error=error, facts={"user.id": "a"})
+
+    found = affected_of(spans.batch())
+
+    counts = [
+        len(_searched(spans.batch(), found, e)) for e in ("traces", "failedTraces")
+    ]
+    assert counts == [60, 20]
+
+
+def _listed(ids, path, **params):
+    async def scenario():
+        async with watched(shop(ids)) as stack:
+            [incident] = await stack.incidents(520)
+            app = Starlette(routes=AffectedUsersApi(stack.listing).routes())
+            async with checked_client(app) as http:
+                url = f"/api/zs/incidents/{incident['id']}/affected/{path}"
+                return await http.get(url, params=params)
+
+    return asyncio.run(scenario())
+
+
+def test_page_continues_the_ranking():
+    page = _listed(customers, "users", offset=2).json()
+
+    assert (page["count"], ranking(page)) == (4, [("user-16", 10), ("user-17", 10)])
+
+
+@pytest.mark.parametrize("group", ["tenants", "others"])
+def test_group_without_ids_is_not_found(group):
+    assert _listed(lambda _: {"user.id": "a"}, group).status_code == 404
+
+
+def test_download_has_every_user_as_text():
+    names = ["=1+1", " @SUM(A1)", 'a;"b"\n=c', "Zoë", *(f"u{n:02}" for n in range(56))]
+
+    response = _listed(lambda at_s: {"user.id": names[at_s % 60]}, "users/csv")
+
+    head, *rows = csv.reader(io.StringIO(response.content.decode("utf-8-sig")))
+    assert head == ["user.id", "affected", "failed"]
+    expected = ["'=1+1", "' @SUM(A1)", *names[2:]]
+    assert sorted(rows) == sorted([each, "1", "1"] for each in expected)
+
+
+def test_download_that_would_lack_users_is_refused(monkeypatch):
+    monkeypatch.setattr(trace_values, "MAX_VALUE_ROWS", 30)
+
+    assert _listed(customers, "users/csv").status_code == 400
 
 
 def test_store_without_ids_is_not_searched(monkeypatch):
     async def scenario():
         async with watched(shop(lambda _: {})) as stack:
             [incident] = await stack.incidents(520)
-            monkeypatch.delattr(type(stack.store.reader), "find_spans")
+            monkeypatch.delattr(type(stack.store.reader.analysis), "trace_values")
             await stack.listing.add_affected([incident])
             assert "affected" not in incident
 

@@ -12,6 +12,7 @@ from kit.stack.temp_store import query_client
 from zerostate.cli.stack.incidents import incident_lines
 from zerostate.stack.alerts.explained_errors import explained_errors
 from zerostate.stack.otlp import SpanKind
+from zerostate.stack.selection import incident_queries
 from zerostate.trace_analysis.incidents.grouping import affected
 
 _FAULTS_S = {"mysql": range(300, 420, 2), "redis": range(361, 481, 2)}
@@ -48,9 +49,12 @@ async def _linked(spans):
 
 
 @pytest.mark.parametrize("max_traces", [200, 10, 0])
-def test_queries_find_only_own_traces_or_say_so(recording, monkeypatch, max_traces):
+def test_queries_find_all_own_traces_and_mark_any_others(
+    recording, monkeypatch, max_traces
+):
     spans, failed = recording
-    monkeypatch.setattr(affected, "MAX_TRACES", max_traces)
+    for module in (affected, incident_queries):
+        monkeypatch.setattr(module, "MAX_TRACES", max_traces)
     client = query_client(spans)
 
     for incident, own in zip(asyncio.run(_linked(spans)), failed.values(), strict=True):
@@ -64,7 +68,7 @@ def test_queries_find_only_own_traces_or_say_so(recording, monkeypatch, max_trac
         traces = client.get("/tempo/api/search", params=params).json()["traces"]
         found = {int(each["traceID"], 16) for each in traces}
 
-        assert found == set(own[:max_traces]) if max_traces else found > set(own)
+        assert found == set(own) if max_traces >= len(own) else found > set(own)
         assert ("inexact" in queries) == (found != set(own))
 
 

@@ -65,6 +65,23 @@ class Sample(NamedTuple):
         return self.weight == 1
 
 
+class TraceValues(NamedTuple):
+    """The traces that have some spans, and the values of attributes on any of their spans.
+
+    Attributes:
+        counts: The id of each trace, the number of those spans, and of those that are marked.
+        values: A table of `values_schema`.
+        is_complete: Whether neither has reached `MAX_VALUE_ROWS`.
+    """
+
+    counts: Sequence[tuple[bytes, int, int]]
+    values: pa.Table
+    is_complete: bool
+
+
+MAX_VALUE_ROWS: Final = 1_000_000
+"""These take a few seconds, and about 400 MB."""
+
 Fields: TypeAlias = Mapping[str, Attribute | Field]
 """Fields of spans, by the name of their column."""
 
@@ -121,6 +138,26 @@ class Analysis(Protocol):
             QueryDeadlineError: The query timed out.
             TooManySpansError: The combinations exceed the engine's memory.
         """
+
+    async def trace_values(
+        self,
+        spans: SpanRange,
+        marked: Expression | None,
+        keys: Sequence[str],
+        timeout_s: float,
+    ) -> TraceValues:
+        """Count `spans` by trace, and read the span attributes `keys` of those traces as text.
+
+        Raises:
+            QueryDeadlineError: The query timed out.
+            TooManySpansError: The traces exceed the engine's memory.
+        """
+
+
+def values_schema(keys: Sequence[str]) -> pa.Schema:
+    """Return the columns for each span that has one of `keys`. The others are null."""
+    own = {"trace_id": pa.binary(), "start_ns": pa.int64(), "service": pa.string()}
+    return pa.schema(own | dict.fromkeys(keys, pa.string()))
 
 
 def distinct_schema(strings: Fields, numbers: Fields) -> pa.Schema:

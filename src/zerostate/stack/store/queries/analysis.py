@@ -23,6 +23,7 @@ from zerostate.stack.store.capabilities.analysis import (
     Sample,
     SpanRange,
     TraceSize,
+    TraceValues,
     distinct_schema,
     report_timeout,
 )
@@ -39,6 +40,7 @@ from zerostate.stack.store.queries.planner import plan_selections
 from zerostate.stack.store.queries.search import newest_in
 from zerostate.stack.store.queries.span_classes import classes_of
 from zerostate.stack.store.queries.titles import find_titles
+from zerostate.stack.store.queries.trace_values import find_trace_values
 from zerostate.stack.traceql.syntax import (
     Expression,
     Field,
@@ -146,6 +148,19 @@ class SqlAnalysis:
                 spans.first_ns, spans.last_ns, spans.condition
             )
             return found.table(statement, columns, distinct_schema(strings, numbers))
+
+        return await self._run(read)
+
+    async def trace_values(
+        self,
+        spans: SpanRange,
+        marked: Expression | None,
+        keys: Sequence[str],
+        timeout_s: float,
+    ) -> TraceValues:
+        def read(snapshot: BackendSnapshot) -> TraceValues:
+            timed = snapshot.with_deadline(monotonic() + timeout_s)
+            return find_trace_values(timed, spans, marked, keys)
 
         return await self._run(read)
 

@@ -72,12 +72,14 @@ class Column:
             type, except that conditions are never null.
         is_label: Whether it is a grouping label. Numeric strings are then not coerced.
         max_chars: The length to which a label is truncated, or 0.
+        is_single: Whether a label is null for an array with different values.
     """
 
     expression: Expression | None
     type: Type
     is_label: bool = False
     max_chars: int = 0
+    is_single: bool = False
 
 
 class Fields(Protocol):
@@ -118,6 +120,9 @@ def compile_column(column: Column, fields: Fields) -> exp.Expr:
         return condition(expression, fields)
     if column.is_label and isinstance(expression, (Attribute, Field)):
         label = _restrict(expression, _label(expression, column.type, fields), fields)
+        if column.is_single and label != exp.null():
+            has_other = fields.any(expression, column.type, label.neq)
+            label = exp.case().when(_negated(has_other), label)
         is_cut = column.max_chars and label != exp.null()
         return fields.prefix(label, column.max_chars) if is_cut else label
     value = _finite_value(expression, column.type, fields)

@@ -1,63 +1,98 @@
 // @ts-check
-// The users and tenants that an incident affected most.
+// The users and tenants that an incident affected.
 
-/** @import { Affected, AffectedGroup, Incident } from "../../responses.js" */
+/** @import { Affected, AffectedGroup, AffectedIdentity, Incident } from "../../responses.js" */
+/** @import { Page } from "../base/page.js" */
+import { getJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
 import { number, plural } from "../base/format.js";
 import { card } from "../base/page.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
 import { link } from "../home/lists.js";
 
-/** @param {Incident} incident */
-export function affectedCards({ affected, outcome = "failed" }) {
+const PRECISIONS = { exact: "", estimated: "About ", lower_bound: "At least " };
+
+/**
+ * @param {Page} page
+ * @param {Incident} incident
+ */
+export function affectedCards(page, incident) {
+  const { affected } = incident;
   if (!affected) return h("div", { hidden: true });
   const { users, tenants } = affected;
   return h(
     "div",
     { class: "cards" },
-    users && groupCard("user", users, affected, outcome),
-    tenants && groupCard("tenant", tenants, affected, outcome),
+    users && groupCard(page, "user", users, { ...incident, affected }),
+    tenants && groupCard(page, "tenant", tenants, { ...incident, affected }),
   );
 }
 
 /**
+ * @param {AffectedIdentity} identity
+ * @param {Affected} affected
+ */
+function identityRow(identity, { startUnixSeconds, endUnixSeconds }) {
+  const { id, affected, failed, traces, failedTraces } = identity;
+  const range = { startMs: startUnixSeconds * 1000, endMs: endUnixSeconds * 1000, lookback: "" };
+  const urlOf = (/** @type {string} */ traceql) =>
+    buildUrl("/search", { traceql, limit: 2 * affected, ...rangeParams(range) });
+  return h(
+    "tr",
+    {},
+    h("th", { scope: "row" }, link(urlOf(traces), untrustedText(id))),
+    h("td", { class: "n" }, number(affected)),
+    h(
+      "td",
+      { class: "n" },
+      failedTraces ? link(urlOf(failedTraces), number(failed)) : number(failed),
+    ),
+  );
+}
+
+/**
+ * @param {Page} page
  * @param {string} noun
  * @param {AffectedGroup} group
- * @param {Affected} affected
- * @param {string} outcome
+ * @param {Incident & {affected: Affected}} incident
  */
-function groupCard(noun, group, { startUnixSeconds, endUnixSeconds }, outcome) {
+function groupCard(page, noun, group, { id, affected, outcome = "failed" }) {
   const { count, precision, attribute, identifiedRequests, mostAffected } = group;
-  const isExact = precision === "exact";
-  const range = { startMs: startUnixSeconds * 1000, endMs: endUnixSeconds * 1000, lookback: "" };
+  const url = `/api/zs/incidents/${id}/affected/${noun}s`;
   const heads = [attribute, "Affected", outcome[0].toUpperCase() + outcome.slice(1)].map(
     (title, at) => h("th", { scope: "col", class: at > 0 && "n" }, title),
   );
-  const rows = mostAffected.map(({ id, affected, failed, traces }) =>
-    h(
-      "tr",
-      {},
-      h(
-        "th",
-        { scope: "row" },
-        link(buildUrl("/search", { traceql: traces, ...rangeParams(range) }), untrustedText(id)),
-      ),
-      h("td", { class: "n" }, number(affected)),
-      h("td", { class: "n" }, number(failed)),
-    ),
+  const body = h("tbody", {}, ...mostAffected.map((each) => identityRow(each, affected)));
+  const problem = h("span", { role: "alert" });
+  const showMore = async () => {
+    more.toggleAttribute("disabled", true);
+    try {
+      /** @type {AffectedGroup} */
+      const next = await getJson(buildUrl(url, { offset: body.childElementCount }), page.signal);
+      body.append(...next.mostAffected.map((each) => identityRow(each, affected)));
+      more.hidden = body.childElementCount >= next.count;
+      problem.textContent = "";
+    } catch (error) {
+      problem.textContent = error instanceof Error ? error.message : String(error);
+    }
+    more.toggleAttribute("disabled", false);
+  };
+  const more = h(
+    "button",
+    { type: "button", hidden: count <= mostAffected.length, onclick: showMore },
+    `Show more ${noun}s`,
   );
-  const notes = [
-    count > rows.length && `The ${number(rows.length)} with the most affected requests.`,
-    !isExact && `Only ${plural(identifiedRequests, "request")} could be attributed to a ${noun}.`,
-  ].filter(Boolean);
+  const download = h("a", { href: `${url}/csv`, download: true }, "Download all as CSV");
+  const note = `Only ${plural(identifiedRequests, "request")} could be attributed to a ${noun}.`;
   return card(
-    `${isExact ? "" : "At least "}${plural(count, `affected ${noun}`)}`,
+    `${PRECISIONS[precision]}${plural(count, `affected ${noun}`)}`,
     null,
     h(
       "div",
       { class: "scroll incident-operations", tabindex: 0 },
-      h("table", { class: "data" }, h("thead", {}, h("tr", {}, ...heads)), h("tbody", {}, ...rows)),
+      h("table", { class: "data" }, h("thead", {}, h("tr", {}, ...heads)), body),
     ),
-    notes.length ? h("p", { class: "hint" }, notes.join(" ")) : null,
+    h("p", {}, more, " ", download, " ", problem),
+    precision === "lower_bound" ? h("p", { class: "hint" }, note) : null,
   );
 }

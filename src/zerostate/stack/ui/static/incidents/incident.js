@@ -50,11 +50,13 @@ export async function show(page) {
   setTitle("Incident");
   const id = routePath(page.url).split("/")[2];
   const url = `/api/zs/incidents/${id}`;
-  const load = () => getJson(`${url}?traces=true&affected=true`, page.signal);
+  const load = (affected = true) =>
+    getJson(buildUrl(url, { traces: "true", affected: String(affected) }), page.signal);
   /** @type {Incident} */
   let incident;
   try {
-    incident = await load();
+    // Counting the users of a large incident takes seconds, so they follow.
+    incident = await load(false);
   } catch (error) {
     if (!(error instanceof ApiError) || error.status !== 404) throw error;
     page.view.replaceChildren(missingNotice(id));
@@ -79,7 +81,7 @@ export async function show(page) {
     () => (showsTasks(incident) ? operationCard(incident) : signalCard(page, incident)),
     () => (showsTasks(incident) ? h("div") : operationCard(incident)),
     () => historyCard(history),
-    () => affectedCards(incident),
+    () => affectedCards(page, incident),
   ];
   const shown = parts.map((draw) => draw());
   const [head, brief, signal, operations, transitions, affected] = shown;
@@ -92,7 +94,15 @@ export async function show(page) {
       shown[at] = next;
     };
   };
-  const [redrawBrief, redrawHistory] = [brief, transitions].map(redrawer);
+  const [redrawBrief, redrawHistory, redrawAffected] = [brief, transitions, affected].map(redrawer);
+  load()
+    .then((/** @type {Incident} */ counted) => {
+      if (!counted.affected) return;
+      incident = { ...incident, affected: counted.affected, brief: counted.brief };
+      redrawBrief();
+      redrawAffected();
+    })
+    .catch(() => {});
   changes
     ?.then((value) => {
       loaded = value;

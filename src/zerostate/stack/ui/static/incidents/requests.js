@@ -66,9 +66,11 @@ export function impactLink({ operations, omittedOperations, spansExpired }) {
   const query = queries.length > 1 ? `(${queries.join(") || (")})` : queries[0];
   if (spansExpired || !query || query.length > MAX_QUERY_CHARS) return null;
   const affected = rows.reduce((sum, row) => sum + row.affected, 0);
-  const isPart = omittedOperations || rows.some(({ traces }) => traces?.inexact?.all);
-  const href = affectedUrl({ ...rows[0], affected }, query);
-  const text = isPart ? "View some of the affected requests" : "View the affected requests";
+  // Only a query that lists ids may have a wide range.
+  const startOf = (/** @type {AffectedOperation} */ row) => row.traces?.startUnixSeconds ?? 0;
+  const narrowest = rows.reduce((best, row) => (startOf(row) > startOf(best) ? row : best));
+  const href = affectedUrl({ ...narrowest, affected }, query);
+  const text = omittedOperations ? "View some of the affected requests" : "View the affected requests";
   return h("p", {}, h("a", { href, "data-nav": true }, text));
 }
 
