@@ -7,6 +7,7 @@ from typing import Final, TypeAlias
 
 from zerostate.stack.store.model.records import SpanSample
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
+from zerostate.trace_analysis.reading.tables.conventions import EPHEMERAL
 
 Value: TypeAlias = str | float
 
@@ -114,7 +115,13 @@ def differences(
     return tuple(
         sorted(
             candidate_differences(),
-            key=lambda item: (item.restates, -item.score, item.attribute),
+            key=lambda item: (
+                item.restates,
+                -item.score,
+                # A version or a host says more than the instance that comes with it.
+                item.attribute.removeprefix("resource.") in EPHEMERAL,
+                item.attribute,
+            ),
         )
     )
 

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from zerostate.errors import QueryDeadlineError, StoreUnavailableError
 from zerostate.stack.comparison.evidence import EvidenceReader, reason_json
 from zerostate.stack.comparison.operation_changes import Pairs
+from zerostate.stack.comparison.recounts import Members, recounted
 from zerostate.stack.comparison.schemas import ComparedCause
 from zerostate.stack.otlp import ValueMap
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
@@ -60,7 +61,7 @@ async def find_causes(
     operation's figures from `pairs`, which cover all spans.
     """
     (selection, baseline), (logs, _) = sets, stores
-    now, before = await _samples(reader, sets)
+    (now, before), members = await _samples(reader, sets)
     records = await _logs(logs, selection.times)
     if selection.times == baseline.times:
         both = records, records
@@ -81,7 +82,9 @@ async def find_causes(
         if named := cause_shown_by(reasons, worse[0]):
             worse[0] = worse[0]._replace(cause=named)
             causes = [_json(worse[0]), *(e for e in causes if e["name"] != named.name)]
-        causes[0]["reasons"] = list(map(reason_json, reasons))
+        causes[0]["reasons"] = [
+            reason_json(await recounted(reader, each, members)) for each in reasons
+        ]
     return Causes(causes, _regression(_exact(worse[0], pairs)))
 
 
@@ -107,20 +110,24 @@ async def _reasons(
     return await evidence.reasons(replace(context, meters=meters))
 
 
-async def _samples(reader: Reader, sets: tuple[SpanSet, SpanSet]) -> list[Spans]:
-    """Return a sample of each set's spans, with their descendants."""
+async def _samples(
+    reader: Reader, sets: tuple[SpanSet, SpanSet]
+) -> tuple[list[Spans], list[Members]]:
+    """Return a sample of each set's spans with their descendants, and their traces if known."""
     if all(each.spans == Filter(None) for each in sets):
-        return [await _whole_traces(reader, each) for each in sets]
-    matches = [(await each.sampled_ids(reader))[0] for each in sets]
+        return [await _whole_traces(reader, each) for each in sets], []
+    found = [await each.sampled_ids(reader) for each in sets]
+    matches = [ids for ids, _ in found]
     # One read for both sets, which are usually stored together.
     chosen = await _fitting_traces(reader, *matches)
     traces = await reader.samples.of_traces(list(chosen[0] | chosen[1]))
-    return [
-        await asyncio.to_thread(
-            traces.below, keys_of([key for key in ids if key[0] in own])
-        )
-        for ids, own in zip(matches, chosen, strict=True)
-    ]
+    samples, members = [], []
+    for each, (ids, has_all), own in zip(sets, found, chosen, strict=True):
+        keys = [key for key in ids if key[0] in own]
+        samples.append(await asyncio.to_thread(traces.below, keys_of(keys)))
+        is_sample = not has_all or len(keys) < len(ids)
+        members.append(Members([key[0] for key in keys], each.times, is_sample))
+    return samples, members
 
 
 async def _whole_traces(reader: Reader, spans: SpanSet) -> Spans:

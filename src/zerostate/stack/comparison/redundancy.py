@@ -6,6 +6,7 @@ from typing import Final
 from zerostate.stack.comparison.attribute_comparison import Counts
 from zerostate.stack.traceql.syntax import Attribute, Expression, Intrinsic, operands
 from zerostate.stack.traceql.tree import fields_in, join
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS
 from zerostate.trace_analysis.reading.service_names import (
     ENVIRONMENT_KEYS,
     NAMESPACE_KEY,
@@ -19,6 +20,9 @@ from zerostate.trace_analysis.reading.tables.conventions import (
 _SERVICE: Final = frozenset(("service.name", NAMESPACE_KEY, *ENVIRONMENT_KEYS))
 _IDENTITY: Final = _SERVICE | {"name", "kind", *ROUTE}
 """Fields that identify a service or an operation."""
+
+_INSTANCE_KEYS: Final = ORIGIN_KEYS["instance"]
+"""These differ between two time ranges anyway, but name a faulty replica within one."""
 
 _STORED: Final = {
     Intrinsic.OUTCOME: "status",
@@ -77,7 +81,7 @@ def redundancy_test(
         name = rest if dot and scope in ("span", "resource") else label
         return (
             name in fields
-            or name in EPHEMERAL
+            or (name in EPHEMERAL and not (condition and name in _INSTANCE_KEYS))
             or (is_by_outcome and is_outcome(name))
             or (is_by_resource and label.startswith("instrumentation:"))
             or (is_by_resource and separates_resources(label))

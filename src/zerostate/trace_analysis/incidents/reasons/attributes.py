@@ -203,7 +203,7 @@ def shared_value(context: ReasonContext) -> Reasons:
             each[0].key,
         ),
     )
-    service, evidence = best.key.service, context.counts(proof)
+    service, evidence = best.key.service, context.counts(proof, best.conditions())
     query = _log_query(context, best) or context.query(*best.conditions())
     if _is_version(best.key):
         claim = fact("shared_version", versions=best.texts, service=service)

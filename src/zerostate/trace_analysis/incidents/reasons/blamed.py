@@ -67,7 +67,9 @@ def blamed_value(context: ReasonContext) -> Reasons:
             counts = fact("of_instances", **proof.counts)
             query = EvidenceQuery("traces", f"{{ {condition} }}")
         else:
-            counts = context.counts(proof or _of_all(context, name), is_sample=False)
+            counts = context.counts(
+                proof or _of_all(context, name), [condition], is_sample=False
+            )
             query = context.query(condition)
         claim = fact("served_by", place=context.suspect.place)
         yield Reason(name, claim, counts, query, is_stated=True)

@@ -249,7 +249,15 @@ class ReasonContext:
         requests = self.sample.affected["request"]
         return bool(len(requests) and np.isin(requests, jobs).all())
 
-    def counts(self, found: Confinement, *, is_sample: bool = True) -> Fact:
+    def counts(
+        self, found: Confinement, conditions: Sequence[str], *, is_sample: bool = True
+    ) -> Fact:
+        """Return the evidence for the TraceQL `conditions`.
+
+        For two sets of the same time it has their ``condition``, by which it is counted again.
+        """
+        is_of_sets = self.ranges.before_s == self.ranges.during_s
+        recount = {"condition": " && ".join(conditions)} if is_of_sets else {}
         requests = self.sample.requests
         is_other = ~requests.is_affected & (
             requests.is_earlier == found.is_against_past
@@ -259,6 +267,7 @@ class ReasonContext:
         return fact(
             "contrast",
             **found.counts,
+            **recount,
             are_jobs=self._are_jobs,
             is_failure=self.is_failure and not is_rejected,
             is_rejected=is_rejected,
