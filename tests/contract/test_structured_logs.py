@@ -165,6 +165,30 @@ def test_prefixed_and_abbreviated_fields_are_read_in_their_formats(with_store):
     assert found == [[0, 1, 2]] * 4
 
 
+def test_level_log_is_info(with_store):
+    lines = [json.dumps({"level": level}) for level in ("log", "login")]
+    queries = [{"severity_min": 9}, {"severity_min": 10}]
+
+    assert search_lines(with_store, lines, queries) == [[0], []]
+
+
+def test_trace_id_of_64_bits_is_padded(with_store):
+    short = TRACE[8:]
+    ids = short.hex(), short.hex().zfill(32), TRACE.hex(), "0" * 16, short.hex()[1:]
+    records = [
+        text_record(json.dumps({"traceId": each}), NOON_NS + number)
+        for number, each in enumerate(ids)
+    ]
+    # On ClickHouse, only an index finds a record that is far from the others.
+    records[0].time_unix_nano = earlier_ns = NOON_NS - 3600 * 10**9
+
+    async def scenario(store):
+        await store.log_writer.write_protobuf(log_request(*records))
+        return await times(store, trace_id=bytes(8) + short)
+
+    assert with_store(scenario) == [earlier_ns, NOON_NS + 1]
+
+
 def test_first_of_two_equal_keys_decides(with_store):
     lines = ['{"level":"ERROR","level":3}', '{"level":"INFO","level":"error"}']
 

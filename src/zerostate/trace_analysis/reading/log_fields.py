@@ -40,6 +40,8 @@ READ_KEYS: Final = frozenset(
 _TRACE_ID: Final = re.compile(names.TRACE_ID)
 _SPAN_ID: Final = re.compile(names.SPAN_ID)
 
+_TRACE_ID_BYTES: Final = 16
+
 _MAX_LEVEL_CHARS: Final = 16
 """Longer than every prefix. It limits the keys of a cache."""
 
@@ -106,6 +108,7 @@ def read_fields(fields: Mapping[str, object]) -> LogReading:
         severity = SEVERITIES["INFO"]
     trace_id = _first_id(fields, traces, _TRACE_ID)
     span_id = _first_id(fields, spans, _SPAN_ID) if trace_id else b""
+    trace_id = trace_id and trace_id.rjust(_TRACE_ID_BYTES, b"\0")
     for field in loggers:
         name = _text_at(fields, field)
         if name and name[0] not in "{[" and len(name) <= names.MAX_LOGGER_CHARS:
@@ -202,7 +205,7 @@ def _named_level(text: str) -> int:
     for name, prefixes in names.LEVEL_PREFIXES.items():
         if upper.startswith(prefixes):
             return SEVERITIES[name]
-    return 0
+    return SEVERITIES.get(names.WHOLE_LEVEL_NAMES.get(upper, ""), 0)
 
 
 def _first_id(

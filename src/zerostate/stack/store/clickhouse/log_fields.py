@@ -70,10 +70,9 @@ def _texts(table: Iterable[LogField]) -> str:
     return f"arrayFilter(text -> text != '', [{', '.join(map(_text_at, table))}])"
 
 
-def _first_id(table: Iterable[LogField], pattern: str) -> str:
-    digits = (
-        f"arrayMap(text -> extract(text, {_literal(pattern + '$')}), {_texts(table)})"
-    )
+def _first_id(table: Iterable[LogField], pattern: str, length: int) -> str:
+    padded = f"leftPad(extract(text, {_literal(pattern + '$')}), {length}, '0')"
+    digits = f"arrayMap(text -> {padded}, {_texts(table)})"
     return f"lower(arrayFirst(digits -> match(digits, '[^0]'), {digits}))"
 
 
@@ -94,8 +93,8 @@ LACKS_SEVERITY: Final = (
 )
 """A separate condition on this lets ClickHouse skip the bodies of all other records."""
 
-_STATED_TRACE_ID: Final = _first_id(names.TRACE_ID_FIELDS, names.TRACE_ID)
-_STATED_SPAN_ID: Final = _first_id(names.SPAN_ID_FIELDS, names.SPAN_ID)
+_STATED_TRACE_ID: Final = _first_id(names.TRACE_ID_FIELDS, names.TRACE_ID, 32)
+_STATED_SPAN_ID: Final = _first_id(names.SPAN_ID_FIELDS, names.SPAN_ID, 16)
 
 TRACE_ID: Final = (
     f"if(TraceId != '', TraceId, {_bound('fields', _FIELDS, _STATED_TRACE_ID)})"
@@ -118,10 +117,10 @@ LOGGER: Final = "coalesce(nullIf({}, ''), ScopeName)".format(
 
 def in_trace(trace_id: bytes) -> str:
     """Return the condition for the records of a trace. Only those that mention it are parsed."""
-    digits = _literal(trace_id.hex())
+    digits, short = _literal(trace_id.hex()), _literal(_shortest_form(trace_id))
     mentions = (
-        f"positionCaseInsensitive(Body, {digits}) > 0 OR arrayExists("
-        f"text -> positionCaseInsensitive(text, {digits}) > 0, mapValues(LogAttributes))"
+        f"positionCaseInsensitive(Body, {short}) > 0 OR arrayExists("
+        f"text -> positionCaseInsensitive(text, {short}) > 0, mapValues(LogAttributes))"
     )
     return (
         f"(TraceId = {digits} OR TraceId = '' AND "
@@ -131,9 +130,13 @@ def in_trace(trace_id: bytes) -> str:
 
 def indexed_mentions(trace_id: bytes) -> list[str]:
     """Return conditions for records that have or mention a trace id, each of which has an index."""
-    digits = _literal(trace_id.hex())
-    return [
-        f"TraceId = {digits}",
-        f"hasToken(lower(Body), {digits})",
-        f"has(mapValues(LogAttributes), {digits})",
-    ]
+    conditions = [f"TraceId = {_literal(trace_id.hex())}"]
+    for form in dict.fromkeys([trace_id.hex(), _shortest_form(trace_id)]):
+        conditions.append(f"hasToken(lower(Body), {_literal(form)})")
+        conditions.append(f"has(mapValues(LogAttributes), {_literal(form)})")
+    return conditions
+
+
+def _shortest_form(trace_id: bytes) -> str:
+    """Return the digits of an id, without the padding of one that has 64 bits."""
+    return trace_id.removeprefix(bytes(8)).hex()

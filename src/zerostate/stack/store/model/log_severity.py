@@ -4,6 +4,7 @@ from zerostate.trace_analysis.reading.log_fields import MAX_SEVERITY, SEVERITIES
 from zerostate.trace_analysis.reading.tables.log_conventions import (
     LEVEL_PREFIXES,
     NUMERIC_LEVELS,
+    WHOLE_LEVEL_NAMES,
 )
 
 
@@ -28,8 +29,12 @@ def level_sql(level: str) -> str:
 
 
 def _text_cases(text: str) -> str:
-    return " ".join(
-        f"WHEN {text} ILIKE '{prefix}%' THEN {SEVERITIES[name]}"
+    patterns = {
+        f"{prefix}%": name
         for name, prefixes in LEVEL_PREFIXES.items()
         for prefix in prefixes
+    }
+    return " ".join(
+        f"WHEN {text} ILIKE '{pattern}' THEN {SEVERITIES[name]}"
+        for pattern, name in (patterns | WHOLE_LEVEL_NAMES).items()
     )

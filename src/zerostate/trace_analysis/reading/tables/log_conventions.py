@@ -57,6 +57,9 @@ LEVEL_PREFIXES: Final = {
 }
 """The starts of level names in upper case, by ascending severity. The first match decides."""
 
+WHOLE_LEVEL_NAMES: Final = {"LOG": "INFO"}
+"""The names that are no prefixes, in upper case: NestJS's and PostgreSQL's, but not ``LOG_ERR``."""
+
 NUMERIC_LEVELS: Final = {
     "10": "TRACE",
     "20": "DEBUG",
@@ -114,9 +117,12 @@ SPAN_ID_FIELDS: Final = _id_fields(
     "span", _at("@sp"), _at("logging.googleapis.com/spanId")
 )
 
-TRACE_ID: Final = "^(?:projects/[^/]+/traces/)?([0-9a-fA-F]{32})"
+TRACE_ID: Final = "^(?:projects/[^/]+/traces/)?([0-9a-fA-F]{32}|[0-9a-fA-F]{16})"
 SPAN_ID: Final = "^([0-9a-fA-F]{16})"
-"""Match an entire id, and capture its digits. Valid in Python and RE2."""
+"""Match an entire id, and capture its digits. Valid in Python and RE2.
+
+A trace id of 64 bits, as Brave writes it, stands for the one with leading zeros.
+"""
 
 LOGGER_FIELDS: Final = (
     _at("logger"),  # zap, structlog, NLog

@@ -9,11 +9,11 @@ from zerostate.trace_analysis.reading.tables.log_conventions import LEVEL_PREFIX
 TEXTS = {
     1: ["trace2", "silly", "FINER", "FINEST"],
     5: ["Debug", "Verbose", "FINE"],
-    9: ["information", "notice", "SUCCESS", "http"],
+    9: ["information", "notice", "SUCCESS", "http", "log"],
     13: ["WARNING"],
     17: ["err", "Error", "SEVERE"],
     21: ["fatal", "critical", "alert", "emergency", "panic", "dpanic"],
-    0: ["no error", ""],
+    0: ["no error", "LOG_ERR", ""],
 }
 NUMBERED = [
     (1, "", 1),
