@@ -16,6 +16,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     class_name,
     dependency_message,
     message_key,
+    message_template,
     normalise_message,
     skip_blank_lines,
 )
@@ -67,7 +68,7 @@ def identity(cause: TraceError, root: RootCause) -> Identity:
     if root.raised_text:
         details.append(root.raised_text)
     if root.is_located and root.is_ambiguous:
-        details.append(_APPENDED_VALUE.sub(r"\1", normalise_message(root.message)))
+        details.append(_APPENDED_VALUE.sub(r"\1", message_template(root.message)))
     ignores_message = root.is_located and not root.is_ambiguous
     return Identity(_id(cause, tuple(details)), ignores_message)
 
@@ -100,8 +101,8 @@ def _any_command(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:
     """Identify a database's error without frames, whichever command it interrupted."""
     call = _call_attributes(cause)
     system = first_text(call, *DB_SYSTEM)
-    message = message_key(_first_line(cause, root))
-    if root.location or not (system and message):
+    line = _first_line(cause, root)
+    if root.location or not (system and message_key(line)):
         return ()
     target = normalise_message(cause.row.span.name.partition(" ")[2])
     return (
@@ -109,7 +110,7 @@ def _any_command(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:
         first_text(call, *CALLEE_KEYS),
         target,
         class_name(root.type),
-        message,
+        message_template(line),
     )
 
 
@@ -125,7 +126,7 @@ def _database_details(cause: TraceError, root: RootCause) -> tuple[Hashable, ...
     ):
         return "database", system, first_text(call, *CALLEE_KEYS), state[0]
     if system and not root.is_located and (names := re.findall(SCHEMA_OBJECT, line)):
-        return "database", class_name(root.type), normalise_message(line), *names
+        return "database", class_name(root.type), message_template(line), *names
     return ()
 
 
@@ -137,7 +138,7 @@ def _details(cause: TraceError, root: RootCause) -> tuple[Hashable, ...]:
         return class_name(root.type), *root.location
     span, origin = cause.row.span, cause.origin
     fallback = origin["message"].partition(WRAPPER_NOTE)[0]
-    message = normalise_message(root.message or span.status.message or fallback)
+    message = message_template(root.message or span.status.message or fallback)
     if root.location:
         return class_name(root.type), message, *root.location
     operation = normalise_message(origin["operation"])

@@ -48,10 +48,10 @@ _PAST_EFFORT: Final = 10
 
 _UPKEEP_INTERVAL_S: Final = 60
 
-_REVISION: Final = 10
+_REVISION: Final = 11
 """Raise it if the rules of grouping or the fields of `Failures` change."""
 
-_ID_REVISION: Final = 8
+_ID_REVISION: Final = 9
 """Raise it too if the ids of groups change, which starts their `migration`."""
 
 

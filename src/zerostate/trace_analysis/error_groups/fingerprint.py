@@ -36,6 +36,15 @@ VARIABLE: Final = r"""'[^']*'|"[^"]*"|[^ /]*[0-9@][^ /]*"""
 _VARIABLE: Final = re.compile(VARIABLE.replace("|[^ /]*", """|(?<![^ /'"])[^ /]*"""))
 """The same matches. Without the lookbehind, `re` would scan a word from each of its letters."""
 
+_PATH: Final = r"\B/[^ ]+|\b[A-Za-z]:\\[^ ]+|[^ /]+/[^ /]*[./][^ ]+"
+"""An absolute path, a URL, or a relative path that is more than ``i/o``, for `re` and RE2."""
+
+_PATH_OR_VARIABLE: Final = re.compile(
+    _PATH.replace("|[^ /]+", """|(?<![^ /'"])(?!['"])[^ /]+""")
+    + f"|{_VARIABLE.pattern}",
+    re.ASCII,
+)
+
 FRAME_LINE: Final = (
     r'File "[^"\n]+", line [0-9]+, in [^\n]*|\n[ \t]+at [^\n]*'
     r"|\n   [^ \n][^\n(]* [^ \n(]+\([^\n]*"
@@ -126,6 +135,10 @@ _OVERFLOW: Final = re.compile(
     r"StackOverflow|RecursionError|SystemStackError|Maximum call stack size"
 )
 
+_CANCELLATION: Final = re.compile(r"Cancell?ed(?:Error)?")
+_TIMEOUT: Final = re.compile(r"Timeout|TooSlow")
+"""The classes with which asyncio and Trio stop a task, and those that report its deadline."""
+
 _HEADER: Final = re.compile(
     r"\[?((?:[\w$.\\`+]|::)+)(?: \[\w+\]| \(0x\w+\))?(?:: ?(.*))?$"
 )
@@ -152,7 +165,7 @@ _SOCKET_ERROR: Final = re.compile(
 
 
 class RootCause(NamedTuple):
-    """The innermost exception of a chain.
+    """The innermost exception of a chain, or the timeout that caused it.
 
     Attributes:
         frames: The innermost application frames; those of the nearest wrapping
@@ -240,7 +253,12 @@ def dependency_message(error: str, wrappers: Iterable[str]) -> str:
 
 def normalise_message(message: str) -> str:
     """Return a message's first line of text with ``*`` in place of ids, numbers and quoted text."""
-    return "*".join(_constant_parts(message)[0])
+    return "*".join(_constant_parts(message, _VARIABLE)[0])
+
+
+def message_template(message: str) -> str:
+    """Like `normalise_message`, but also without paths, which only distinguish operations."""
+    return "*".join(_constant_parts(message, _PATH_OR_VARIABLE)[0])
 
 
 def message_key(message: str) -> str:
@@ -250,18 +268,18 @@ def message_key(message: str) -> str:
 
 
 def message_pattern(message: str) -> str:
-    """Return an RE2 pattern that fully matches the messages that normalise like `message`."""
-    parts, is_truncated = _constant_parts(message)
+    """Return an RE2 pattern that fully matches the messages with the same `message_template`."""
+    parts, is_truncated = _constant_parts(message, _PATH_OR_VARIABLE)
     escaped = (re.sub(r"[\\.+*?()|\[\]{}^$]", r"\\\g<0>", part) for part in parts)
     rest = "(?s:.*)" if is_truncated else r"(?:\n(?s:.*))?"
     start = "" if skip_blank_lines(message) == message else BLANK_LINES
-    return start + f"(?:{VARIABLE})".join(escaped) + rest
+    return start + f"(?:{_PATH}|{VARIABLE})".join(escaped) + rest
 
 
-def _constant_parts(message: str) -> tuple[list[str], bool]:
+def _constant_parts(message: str, variable: re.Pattern[str]) -> tuple[list[str], bool]:
     """Return the text around the variable parts, and whether it is truncated."""
     line = skip_blank_lines(message).partition("\n")[0]
-    parts = _VARIABLE.split(line[:MAX_LINE_CHARS], _MAX_VARIABLES + 1)
+    parts = variable.split(line[:MAX_LINE_CHARS], _MAX_VARIABLES + 1)
     # Counted without the variable parts, so that their length does not move the cut.
     remaining = MAX_MESSAGE_CHARS
     for index, part in enumerate(parts):
@@ -284,16 +302,17 @@ def root_cause(kind: str, message: str, stacktrace: str) -> RootCause:
     chain = parse_stack_trace(stacktrace)
     # Node.js records the numeric code of a DOMException as its type, and Celery logs a wrapper.
     is_placeholder = _is_code(kind) or kind.endswith("ExceptionWithTraceback")
+    headers = _from_timeout([thrown.header for thrown in chain])
     if (
         chain
         and (len(chain) > 1 or not kind or is_placeholder)
-        and (own := _HEADER.match(chain[0].header))
+        and (own := _HEADER.match(headers[0]))
     ):
         kind = own[1]
         # A header has only the first line of its message.
         if own[2] or len(chain) > 1 or not is_after_blank:
             message = own[2] or ""
-    wrappers = tuple(thrown.header for thrown in chain[1:])
+    wrappers = tuple(headers[1:])
     root = RootCause(kind, message, [], (), is_located=False, wrappers=wrappers)
     for thrown in chain:
         candidates = _application_frames(thrown.frames)
@@ -302,6 +321,15 @@ def root_cause(kind: str, message: str, stacktrace: str) -> RootCause:
         if candidates:
             return _with_location(root, thrown, candidates)
     return root
+
+
+def _from_timeout(headers: list[str]) -> list[str]:
+    """Omit the cancellations with which a timeout stopped the work. Their frames still locate it."""
+    for index, header in enumerate(headers):
+        name = class_name(header.partition(":")[0])
+        if not _CANCELLATION.fullmatch(name):
+            return headers[index:] if _TIMEOUT.search(name) else headers
+    return headers
 
 
 def _with_location(

@@ -4,7 +4,7 @@ import re
 from typing import Final
 
 from zerostate._base.control_characters import COLOUR_CODE
-from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
+from zerostate.trace_analysis.error_groups.fingerprint import message_template
 
 _MARKERS: Final = ("::group::", "::endgroup")
 _ERROR_WORD: Final = re.compile(r"error|exception|panic|fatal", re.IGNORECASE)
@@ -32,4 +32,4 @@ def failure_key(code: str, label: str, stderr: str) -> str:
     line = error_line(stderr)
     if label:
         line = re.sub(rf"(?<!\w){re.escape(label)}(?!\w)", "0", line)
-    return f"{code} {normalise_message(line)}"
+    return f"{code} {message_template(line)}"

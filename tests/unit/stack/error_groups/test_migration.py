@@ -14,10 +14,11 @@ from kit.stack.spans import T0_NS, batch, of_service, span, trace_id
 from unit.stack.error_groups.test_error_causes import PASSWORD, request
 from unit.stack.error_groups.test_grouping import NODE
 from unit.stack.error_groups.test_triage import exception, with_stack
-from zerostate.stack.error_groups import history, signature
+from zerostate.stack.error_groups import group_ids, history, signature
 from zerostate.stack.error_groups.group_ids import Identity, stable_hash
 from zerostate.stack.selection.window import Window
 from zerostate.stack.store import LogQuery
+from zerostate.trace_analysis.error_groups.fingerprint import normalise_message
 
 __all__ = ["with_stack"]
 
@@ -67,6 +68,23 @@ def test_new_id_inherits_state_history_and_links(
         await stack.decide("Error", "open")
         stack.restart()
         assert await stack.statuses() == {"Error": "open"}
+
+    with_stack(scenario)
+
+
+def test_groups_that_paths_had_split_are_merged_with_their_state(with_stack):
+    async def scenario(stack):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(group_ids, "message_template", normalise_message)
+            patch.setattr(history, "_REVISION", 10)
+            patch.setattr(history, "_ID_REVISION", 8)
+            stack.restart()
+            await stack.fail("OSError", "no template for /cart.php")
+            former = await stack.decide("OSError", "ignored")
+        stack.restart()
+        await stack.fail("OSError", "no template for /admin/login.php")
+        [group] = await stack.groups(group=former[:8])
+        assert (group["count"], group["status"]) == (2, "ignored")
 
     with_stack(scenario)
 

@@ -1,3 +1,4 @@
+import asyncio
 import json
 import traceback
 from multiprocessing.pool import ExceptionWithTraceback
@@ -15,6 +16,7 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     LIBRARY_FUNCTION,
     MAX_FRAMES,
     message_pattern,
+    message_template,
     normalise_message,
     root_cause,
 )
@@ -35,6 +37,46 @@ def test_variable_parts_do_not_distinguish_messages(template):
     assert normalise_message(first) == normalise_message(second)
     assert re2.fullmatch(message_pattern(first), second)
     assert not re2.fullmatch(message_pattern(first), "another error")
+
+
+@pytest.mark.parametrize(
+    ("message", "template"),
+    [
+        ("no template for /{}/{}.php", "no template for *"),
+        ("open /srv/{}.png: no such file", "open * no such file"),
+        ("open uploads/{}.png: denied", "open * denied"),
+        ("cannot read C:\\data\\{}", "cannot read *"),
+        ("no page at https://shop/{} (path=/{})", "no page at * (path=*"),
+        ("no file 'a/{}.txt or b'", "no file *"),
+        ("net/http: i/o timeout / '{}'", "net/http: i/o timeout / *"),
+    ],
+)
+def test_paths_do_not_distinguish_messages(message, template):
+    first, second = (message.replace("{}", value) for value in ("x", "much-longer"))
+
+    assert message_template(first) == message_template(second) == template
+    assert re2.fullmatch(message_pattern(first), second)
+
+
+@pytest.mark.parametrize(
+    ("wrapper", "name"), [(TimeoutError, "TimeoutError"), (OSError, "CancelledError")]
+)
+def test_cancellation_by_a_timeout_is_named_after_the_timeout(wrapper, name):
+    def wait():
+        raise asyncio.CancelledError
+
+    def limit():
+        try:
+            wait()
+        except asyncio.CancelledError as error:
+            raise wrapper from error
+
+    with pytest.raises(wrapper) as raised:
+        limit()
+    stacktrace = "".join(traceback.format_exception(raised.value))
+    root = root_cause(wrapper.__name__, "", stacktrace)
+
+    assert (root.name, root.frames[0].function) == (name, "wait")
 
 
 @pytest.mark.parametrize(
