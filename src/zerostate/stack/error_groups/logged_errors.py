@@ -20,7 +20,6 @@ from zerostate.stack.error_groups.signature import Failure
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.store import LogQuery, LogReader, StoredLog
 from zerostate.stack.store.aggregates.exception_shapes import (
-    EXCEPTION_KEYS,
     MAX_TEXT_CHARS,
     SCHEMA,
     TEXT_IGNORED,
@@ -29,8 +28,8 @@ from zerostate.stack.store.aggregates.exception_shapes import (
 )
 from zerostate.stack.store.aggregates.failure_shapes import LEVELS
 from zerostate.stack.store.logged_exceptions import span_of
+from zerostate.stack.store.model.log_exceptions import listed_text
 from zerostate.stack.store.model.service_identity import Service
-from zerostate.trace_analysis.reading.tables.conventions import first_text
 
 MAX_RECORDS: Final = 200_000
 """Maximum number of records that are listed, newest first: 25 MB."""
@@ -128,9 +127,7 @@ class LoggedErrors:
 
 
 def _text_of(log: StoredLog) -> str:
-    values = dict(log.record.attributes)
-    text = "".join(first_text(values, key) for key in EXCEPTION_KEYS)
-    return re.sub(TEXT_IGNORED, "", text)[:MAX_TEXT_CHARS]
+    return re.sub(TEXT_IGNORED, "", listed_text(log.record))[:MAX_TEXT_CHARS]
 
 
 def with_logged_shapes(failed: pa.Table, logged: pa.Table) -> pa.Table:
@@ -165,14 +162,15 @@ def unexplained(logged: pa.Table, failed: pa.Table, since_ns: int) -> pa.Table:
 
 def _cause(log: StoredLog) -> TraceError:
     row = span_of(log)
+    [event] = row.span.events
     origin = ErrorOrigin(
         spanId=row.span.span_id.hex(),
         service=Service.of(log.origin.resource).name,
         headline="",
         operation=row.span.name,
-        message=shortened(exception_text(log.record.attributes)),
+        message=shortened(exception_text(event.attributes)),
     )
-    exception = dict(log.record.attributes)
+    exception = dict(event.attributes)
     return TraceError(
         origin, "", has_orphans=False, row=row, exception=exception, impact="logged"
     )

@@ -43,6 +43,7 @@ from zerostate.stack.store import (
     Trace,
 )
 from zerostate.stack.store.context.result_memory import ResultTooLargeError, limited
+from zerostate.stack.store.model.log_exceptions import with_exception
 from zerostate.stack.store.model.outlines import outlines_of
 from zerostate.stack.store.queries.outlines import OUTLINE_BYTES
 from zerostate.stack.traceql.parser import condition_of
@@ -431,9 +432,9 @@ async def _logged_exceptions(
 ) -> dict[tuple[bytes, str], Attributes]:
     query = LogQuery(trace_id=trace_id, has_exception=True, limit=MAX_LOGS)
     return {
-        (log.reading.span_id, log.origin.service_name): log.record.attributes
+        (log.reading.span_id, log.origin.service_name): attributes
         for log in reversed(await fitting_records(reader, query) if reader else ())
-        if exception_text(log.record.attributes)
+        if exception_text(attributes := with_exception(log.record))
     }
 
 

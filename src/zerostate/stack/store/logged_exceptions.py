@@ -10,6 +10,7 @@ from zerostate.stack.store.context.omissions import report_omission
 from zerostate.stack.store.contract import Reader
 from zerostate.stack.store.evaluation import measured_series, selected, sorted_series
 from zerostate.stack.store.forwarding import ForwardingReader
+from zerostate.stack.store.model.log_exceptions import with_exception
 from zerostate.stack.store.model.logs import LogQuery, LogReader, StoredLog
 from zerostate.stack.store.model.records import (
     DEFAULT_TIMEOUT_S,
@@ -41,7 +42,6 @@ from zerostate.stack.traceql.syntax import (
     is_span_level,
     operands,
 )
-from zerostate.stack.traceql.tags import TagCondition
 from zerostate.stack.traceql.tree import fields_in, join, text_searches
 from zerostate.units import NS_PER_S
 
@@ -79,7 +79,9 @@ def span_of(log: StoredLog) -> StoredSpan:
         end_ns=record.time_ns,
         events=(
             Event(
-                time_ns=record.time_ns, name="exception", attributes=record.attributes
+                time_ns=record.time_ns,
+                name="exception",
+                attributes=with_exception(record),
             ),
         ),
     )
@@ -177,11 +179,7 @@ class _LogAwareReader(ForwardingReader):
     async def _rows(
         self, exception_type: str | None, times_ns: tuple[int, int]
     ) -> list[StoredSpan]:
-        tags = [] if exception_type is None else [exception_type]
-        query = LogQuery(
-            tags=tuple(TagCondition.from_value(_TYPE.name, each) for each in tags),
-            limit=MAX_RECORDS,
-        )
+        query = LogQuery(exception_type=exception_type or "", limit=MAX_RECORDS)
         return await self._find(query, times_ns)
 
     async def _find(
@@ -200,7 +198,7 @@ class _LogAwareReader(ForwardingReader):
                 TRUNCATED,
                 f"only the newest {len(page.logs):,} logged exceptions were searched",
             )
-        return list(map(span_of, page.logs))
+        return await asyncio.to_thread(list, map(span_of, page.logs))
 
     async def _attached(
         self, rows: Sequence[StoredSpan], times_ns: tuple[int, int]

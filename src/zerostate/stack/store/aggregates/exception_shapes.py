@@ -15,7 +15,10 @@ from zerostate.trace_analysis.reading.service_names import (
 )
 
 EXCEPTION_KEYS: Final = ("exception.type", "exception.message")
-"""A log record reports an exception if one of these attributes is a non-empty string."""
+"""A log record reports an exception if one of these attributes is a non-empty string.
+
+Otherwise its body may have one; see `log_exceptions`.
+"""
 
 RESOURCE_KEYS: Final = (NAMESPACE_KEY, "service.version", *ENVIRONMENT_KEYS)
 

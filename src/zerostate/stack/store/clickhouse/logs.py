@@ -4,7 +4,7 @@ Fields without a column are dropped, and attribute values become strings; see `r
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from time import monotonic
 from typing import Any, Final, final
@@ -69,6 +69,7 @@ from zerostate.stack.store.queries.error_text import exception_columns
 from zerostate.stack.store.queries.expressions import call
 from zerostate.stack.store.writing.group_commit import GroupCommitQueue, Outcome
 from zerostate.stack.traceql.tags import TagCondition
+from zerostate.trace_analysis.reading.log_exceptions import HAS_EXCEPTION, MIN_SEVERITY
 from zerostate.trace_analysis.reading.log_fields import OBJECT_START
 from zerostate.units import NS_PER_S
 
@@ -109,6 +110,16 @@ _FILLED: Final = f"""
             token
         ), {MAX_TEMPLATE_CHARS}), extractAll(Body, '{TOKENS}'))), '')"""
 """The message of a template; see `log_templates.fill_template`."""
+
+_HAS_EXCEPTION_ATTRIBUTE: Final = " OR ".join(
+    f"LogAttributes['{key}'] != ''" for key in EXCEPTION_KEYS
+)
+# The flag turns off ClickHouse's prefilter, which misreads some patterns.
+_EXCEPTION_IN_BODY: Final = exp.convert(f"(?-i){HAS_EXCEPTION}").sql("clickhouse")
+_HAS_EXCEPTION: Final = (
+    f"({_HAS_EXCEPTION_ATTRIBUTE} OR if(match(Body, {_OBJECT_START}) AND "
+    f"match(Body, {_EXCEPTION_IN_BODY}), {SEVERITY} >= {MIN_SEVERITY}, false))"
+)
 
 _MAX_SCANNED_NS: Final = 3600 * NS_PER_S
 _TRACE_MARGIN_S: Final = 600
@@ -248,6 +259,7 @@ class LogsTable:
             "clickhouse",
             f"ServiceName, ScopeName, {origin}",
             "LogAttributes['{}']".format,
+            "Body",
         )
         table = self._client.table(
             f"SELECT {_TIME}, unhex({log_fields.TRACE_ID}), "  # noqa: S608  # our own names
@@ -342,13 +354,7 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
         terms.append(exp.Var(this=log_fields.LOGGER).eq(query.logger))
     if query.resource:
         terms += _resource_terms(query.resource)
-    if query.has_exception:
-        values = (f"LogAttributes['{key}'] != ''" for key in EXCEPTION_KEYS)
-        terms.append(exp.or_(*values, dialect="clickhouse"))
-    if text := query.exception_text:
-        terms.append(
-            exp.or_(*(contains(_attribute(key), text) for key in EXCEPTION_KEYS))
-        )
+    terms += _exception_terms(query)
     message = "if(empty(Body), EventName, Body)" if "EventName" in columns else "Body"
     terms += (_has_word(query, message, word) for word in query.words)
     terms += (
@@ -358,6 +364,22 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
     if environments := environment_tags(query):
         terms.append(_has_attribute(environments))
     return exp.and_(*terms).sql("clickhouse")
+
+
+def _exception_terms(query: LogQuery) -> Iterator[exp.Expr]:
+    if query.has_exception:
+        yield exp.Var(this=_HAS_EXCEPTION)
+    if kind := query.exception_type:
+        yield _exception_matches(_attribute(EXCEPTION_KEYS[0]).eq(kind), kind)
+    if text := query.exception_text:
+        matches = (contains(_attribute(key), text) for key in EXCEPTION_KEYS)
+        yield _exception_matches(exp.or_(*matches), text)
+
+
+def _exception_matches(in_attributes: exp.Expr, word: str) -> exp.Expr:
+    """Return a condition on an exception's attributes, or else that for `word` in the body."""
+    has_attributes = exp.Var(this=_HAS_EXCEPTION_ATTRIBUTE)
+    return call("if", has_attributes, in_attributes, _mentions("Body", word))
 
 
 def _resource_terms(resource: Resource) -> list[exp.Expr]:

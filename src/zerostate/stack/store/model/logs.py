@@ -57,8 +57,10 @@ class LogQuery:
         resource: A resource of a stored record. A match has the same attributes, in any
             order. None disables the filter.
         environment: The deployment environment; empty disables the filter.
-        has_exception: Require ``exception.type`` or ``exception.message`` in the record.
-        exception_text: A substring that one of these must contain, case-insensitive.
+        has_exception: Require ``exception.type`` or ``exception.message`` in the record's
+            attributes, or an exception in its body; see `log_exceptions`.
+        exception_type: The value of the first attribute, or else a substring of the body.
+        exception_text: A substring of either attribute, or else of the body, case-insensitive.
         trace_id: The trace id; empty disables the filter.
         span_id: The span id; empty disables the filter.
         start_ns: The start of the time range, inclusive.
@@ -81,6 +83,7 @@ class LogQuery:
     resource: Resource | None = None
     environment: str = ""
     has_exception: bool = False
+    exception_type: str = ""
     exception_text: str = ""
     trace_id: bytes = b""
     span_id: bytes = b""

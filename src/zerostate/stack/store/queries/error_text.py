@@ -20,6 +20,8 @@ from zerostate.trace_analysis.error_groups.fingerprint import (
     VARIABLE,
 )
 from zerostate.trace_analysis.error_groups.stack_traces import MAX_LINE_CHARS
+from zerostate.trace_analysis.reading import log_exceptions
+from zerostate.trace_analysis.reading.tables.conventions import EXCEPTION
 
 Dialect: TypeAlias = Literal["duckdb", "clickhouse"]
 
@@ -28,6 +30,8 @@ _FUNCTIONS: Final = {
     "clickhouse": ("cityHash64", "extractAll", "replaceRegexpAll({})"),
 }
 """The functions that hash values, list matches and replace matches."""
+
+_FIRST_GROUP: Final = {"duckdb": "regexp_extract({}, 1)", "clickhouse": "extract({})"}
 
 
 def json_member(source: str, key: str) -> str:
@@ -42,21 +46,27 @@ def json_member(source: str, key: str) -> str:
 
 def json_text(source: str, key: str) -> str:
     """Like `json_member`, but restore quotes, line breaks and tabs."""
-    text = json_member(source, key)
+    return _unescaped("duckdb", json_member(source, key))
+
+
+def _unescaped(dialect: Dialect, text: str) -> str:
     for escape, char in (('\\"', '"'), ("\\n", "\n"), ("\\t", "\t")):
-        text = f"replace({text}, '{escape}', '{char}')"
+        old, new = (exp.convert(each).sql(dialect) for each in (escape, char))
+        text = f"replace({text}, {old}, {new})"
     return text
 
 
 def exception_columns(
-    dialect: Dialect, origin: str, attribute: Callable[[str], str]
+    dialect: Dialect, origin: str, attribute: Callable[[str], str], body: str
 ) -> str:
     """Return the SQL of the levels and the text in `exception_shapes.SCHEMA`.
 
     `origin` lists the values that identify the logger, and `attribute` yields one as text.
     """
+    sent = list(map(attribute, EXCEPTION))
     kind, message, stacktrace = (
-        attribute(f"exception.{name}") for name in ("type", "message", "stacktrace")
+        f"CASE WHEN {sent[0]} = '' AND {sent[1]} = '' THEN {in_body} ELSE {own} END"
+        for own, in_body in zip(sent, _exception_in(dialect, body), strict=True)
     )
     parts = (
         f"{origin}, {kind}",
@@ -71,6 +81,23 @@ def exception_columns(
         f"concat({kind}, {message}), {_literal(dialect, TEXT_IGNORED)}, ''"
     )
     return f"{hashes}, substring({letters}, 1, {MAX_TEXT_CHARS})"
+
+
+def _exception_in(dialect: Dialect, body: str) -> tuple[str, str, str]:
+    """Return the SQL of a body's exception. Without a message, those of its stack trace count."""
+    kind, message, stacktrace = (
+        _FIRST_GROUP[dialect].format(f"{body}, {_literal(dialect, pattern)}")
+        for pattern in (
+            log_exceptions.TYPE,
+            log_exceptions.MESSAGE,
+            log_exceptions.STACK_TRACE,
+        )
+    )
+    headers = _FUNCTIONS[dialect][2].format(
+        f"{stacktrace}, {_literal(dialect, log_exceptions.FRAMES)}, ' '"
+    )
+    message = f"coalesce(nullif({message}, ''), {headers})"
+    return kind, message, _unescaped(dialect, stacktrace)
 
 
 def _literal(dialect: Dialect, pattern: str) -> str:

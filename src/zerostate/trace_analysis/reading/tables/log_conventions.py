@@ -167,12 +167,23 @@ MESSAGE_FIELDS: Final = (
     _at("log"),  # Docker, Fluent Bit
 )
 
+ERROR_TYPE_FIELDS: Final = (
+    _at("exception.type"),
+    _at("exception", "type"),
+    _at("err", "type"),  # Pino
+    _at("err", "name"),  # Bunyan
+    _at("error.type"),  # ECS
+    _at("error", "type"),
+    _at("exception", "exception_class"),  # Log4j
+)
+
 ERROR_FIELDS: Final = (
     _at("error"),
     _at("err"),
     _at("err", "message"),  # Pino, Bunyan
     _at("error", "message"),  # ECS
     _at("error.message"),
+    _at("exception.message"),
     _at("exception", "message"),
     _at("fields", "error"),
     _at("exception", "exception_message"),  # Log4j

@@ -38,6 +38,7 @@ _FIELDS: Final = ("type", "message", "stacktrace")
 _STORED: Final = (
     *("time_ns", "trace_id", "span_id", "service", "severity", "severity_text"),
     *LOG_READINGS.names,
+    "body",
     *("resource", "scope", "attributes", *(f"exception.{name}:s" for name in _FIELDS)),
 )
 
@@ -100,7 +101,9 @@ def _attribute(key: str) -> str:
 
 def _scan(snapshot: LogSnapshot, segment: Segment, deadline_s: float) -> pa.Table:
     origin = ", ".join(json_member("resource", key) for key in RESOURCE_KEYS)
-    hashes = exception_columns("duckdb", f"service, scope, {origin}", _attribute)
+    hashes = exception_columns(
+        "duckdb", f"service, scope, {origin}", _attribute, "body"
+    )
     statement = (
         select(
             exp.Var(

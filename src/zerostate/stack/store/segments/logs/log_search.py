@@ -46,6 +46,7 @@ from zerostate.stack.store.segments.logs.stored_logs import stored_logs
 from zerostate.stack.store.segments.logs.structured_logs import (
     FieldFilter,
     inspect_bodies,
+    may_have_object_bodies,
 )
 from zerostate.stack.store.segments.read.tag_filter import TagFilter
 from zerostate.stack.store.segments.read.text_search import (
@@ -53,6 +54,7 @@ from zerostate.stack.store.segments.read.text_search import (
     contains_any,
 )
 from zerostate.stack.traceql.tags import TagCondition
+from zerostate.trace_analysis.reading.log_exceptions import HAS_EXCEPTION, MIN_SEVERITY
 from zerostate.trace_analysis.reading.log_fields import OBJECT_START
 
 _GROWTH: Final = 4
@@ -152,7 +154,7 @@ class LogConditions:
         self, engine: Engine, segments: Sequence[Segment], deadline_s: float
     ) -> Iterator[list[Segment]]:
         """Yield the segments that `may_match`, in groups that one query each can read."""
-        if self._query.tags:
+        if self._query.tags or self._query.has_exception:
             for segment in filter(self.may_match, segments):
                 inspect_bodies(engine, segment, deadline_s)
         candidates = list(filter(self.may_match, segments))
@@ -194,8 +196,14 @@ class LogConditions:
         terms += map(_resource_has, self._resource_texts)
         if query.has_exception:
             terms.append(_has_exception(segments))
-        if query.exception_text:
-            terms.append(_exception_contains(segments, query.exception_text))
+        if kind := query.exception_type:
+            pattern = f"^{escape(kind)}$"
+            terms.append(
+                _exception_matches(segments, EXCEPTION_KEYS[:1], pattern, kind)
+            )
+        if text := query.exception_text:
+            pattern = f"(?i){escape(text)}"
+            terms.append(_exception_matches(segments, EXCEPTION_KEYS, pattern, text))
         terms += (self._has_word(segments, word) for word in query.words)
         for word in query.excluded_words:
             terms.append(
@@ -253,13 +261,31 @@ def _mentions(segments: Sequence[Segment], word: str) -> exp.Expr:
 
 def _may_have_exception(segment: Segment) -> bool:
     labels = segment.labels
-    return any(
+    return _may_have_exception_in_body(segment) or any(
         f"{key}:s" in labels.columns.values or labels.rest_keys.may_contain(key)
         for key in EXCEPTION_KEYS
     )
 
 
+def _may_have_exception_in_body(segment: Segment) -> bool:
+    listing = segment.labels.operations
+    return may_have_object_bodies(segment) and (
+        lacks_readings(segment)
+        or not listing.is_complete
+        or any(entry.kind >= MIN_SEVERITY for _, entry in listing.values)
+    )
+
+
 def _has_exception(segments: Sequence[Segment]) -> exp.Expr:
+    in_attributes = _has_exception_attribute(segments)
+    if not any(map(_may_have_exception_in_body, segments)):
+        return in_attributes
+    patterns = map(exp.convert, (OBJECT_START.pattern, HAS_EXCEPTION))
+    in_body = (call("regexp_matches", exp.column("body"), each) for each in patterns)
+    return exp.or_(in_attributes, exp.and_(SEVERITY.copy() >= MIN_SEVERITY, *in_body))
+
+
+def _has_exception_attribute(segments: Sequence[Segment]) -> exp.Expr:
     terms: list[exp.Expr] = []
     for key in EXCEPTION_KEYS:
         if any(f"{key}:s" in each.labels.columns.values for each in segments):
@@ -269,15 +295,19 @@ def _has_exception(segments: Sequence[Segment]) -> exp.Expr:
     return exp.or_(*terms)
 
 
-def _exception_contains(segments: Sequence[Segment], text: str) -> exp.Expr:
+def _exception_matches(
+    segments: Sequence[Segment], keys: Sequence[str], pattern: str, word: str
+) -> exp.Expr:
+    """Return the condition for `pattern` in an exception's attributes, or else `word` in the body."""
     values: list[exp.Expr] = []
-    for key in EXCEPTION_KEYS:
+    for key in keys:
         if any(f"{key}:s" in each.labels.columns.values for each in segments):
             values.append(exp.column(f"{key}:s", quoted=True))
         pointer = exp.convert(f"/{key}")
         values.append(call("json_extract_string", exp.column("attributes"), pointer))
-    pattern = exp.convert(f"(?i){escape(text)}")
-    return exp.or_(*(call("regexp_matches", value, pattern) for value in values))
+    matches = (call("regexp_matches", each, exp.convert(pattern)) for each in values)
+    case = exp.case().when(_has_exception_attribute(segments), exp.or_(*matches))
+    return case.else_(_contains(word))
 
 
 def _filled(segments: Sequence[Segment]) -> exp.Expr:

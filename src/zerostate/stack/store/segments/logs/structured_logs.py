@@ -43,6 +43,10 @@ def inspect_bodies(engine: Engine, segment: Segment, deadline_s: float) -> None:
         _has_object_bodies[segment] = bool(rows)
 
 
+def may_have_object_bodies(segment: Segment) -> bool:
+    return _has_object_bodies.get(segment, True)
+
+
 @final
 class FieldFilter:
     """The counterpart of `TagFilter` for a field in the body, or within an attribute."""
@@ -70,7 +74,7 @@ class FieldFilter:
 
     def _documents(self, segments: Sequence[Segment]) -> Iterator[tuple[exp.Expr, str]]:
         """Yield the strings that may contain the field, and its pattern in each."""
-        if any(_has_object_bodies.get(each, True) for each in segments):
+        if any(map(may_have_object_bodies, segments)):
             yield _BODY, self._in_body
         for key, pattern in self._in_attributes.items():
             for name in (column_name(key, "j"), column_name(key, "s")):
