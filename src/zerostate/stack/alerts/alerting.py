@@ -421,6 +421,7 @@ class Alerting:
             may_resolve=sample.is_complete and TRUNCATED not in omissions,
             estimated=sample.estimated,
             unknown=unknown,
+            silent_value=sample.silent_value,
             others=other_alerts(self.state_store.alerts, rule.id),
         )
         is_pending = any(alert.state is State.PENDING for alert in after.values())

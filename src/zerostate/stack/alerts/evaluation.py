@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Final, TypeAlias
 
 from zerostate.stack.alerts.expression import label_strings
@@ -41,6 +42,7 @@ def update_alerts(
     may_resolve: bool = True,
     estimated: Collection[Labels] = (),
     unknown: Collection[str] = (),
+    silent_value: float | None = None,
     others: Iterable[Alert] = (),
 ) -> dict[str, Alert]:
     """Return the alerts of `rule` after an evaluation that measured `values`.
@@ -48,6 +50,7 @@ def update_alerts(
     `may_resolve` is false if spans may be missing; active alerts then remain active.
     `estimated` holds the groups whose values include sampled spans.
     `unknown` is the result of `unknown_alerts`, which remain active too.
+    An alert that remains active gets its current value, which is `silent_value` without a series.
     `others` are the alerts of other rules, whose labels a new alert must not have.
     """
     after, measured = {}, {}
@@ -86,17 +89,20 @@ def update_alerts(
         after[key] = on_condition_true(
             before.get(key), current, hold_ns=rule.hold_ns, interval_ns=interval_ns
         )
-    ended = []
+    ended, held = [], {}
     for key, alert in before.items():
         if key in after:
             continue
         # As in Prometheus, the time counts from the first evaluation that was false.
         false_ns = max(0, now_ns - alert.seen_ns - interval_ns)
         is_kept = alert.state is State.FIRING and false_ns < rule.keep_firing_ns
-        if is_kept or key in unknown or (alert.is_active and not may_resolve):
+        if key in unknown:
             after[key] = alert
+        elif is_kept or (alert.is_active and not may_resolve):
+            held[key] = alert
         elif retained := on_condition_false(alert, now_ns):
             ended.append((key, retained))
+    after |= _with_values(held, values, silent_value)
     ended.sort(key=lambda entry: -entry[1].since_ns)
     # Newly resolved alerts are exempt from the limit, because they need a notification.
     visible = [
@@ -105,6 +111,19 @@ def update_alerts(
         if number < _MAX_RESOLVED or entry[1].since_ns == now_ns
     ]
     return after | distinguished(rule, before, after, others, measured) | dict(visible)
+
+
+def _with_values(
+    alerts: Alerts, values: Mapping[Labels, float], silent_value: float | None
+) -> dict[str, Alert]:
+    if not alerts:
+        return {}
+    by_key = {series_key(label_strings(each)): value for each, value in values.items()}
+    return {
+        key: alert if value is None else replace(alert, value=value)
+        for key, alert in alerts.items()
+        for value in [by_key.get(key, silent_value)]
+    }
 
 
 def unknown_alerts(alerts: Alerts, sample: Sample) -> set[str]:

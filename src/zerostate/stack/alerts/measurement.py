@@ -22,6 +22,7 @@ class Sample:
         is_complete: False if spans of the window may be missing.
         estimated: The groups that include sampled spans.
         unknown: The groups that exist, but whose value is not known.
+        silent_value: The value of a group without spans, if that does not meet the condition.
     """
 
     end_ns: int
@@ -29,6 +30,7 @@ class Sample:
     is_complete: bool
     estimated: Collection[Labels]
     unknown: Collection[Labels] = ()
+    silent_value: float | None = None
 
 
 class Measurement(ABC):

@@ -95,20 +95,22 @@ class SpanExpression(Expression):
 
         Ungrouped operands may have any value, so this tries a small and a large one.
         """
+        return any(
+            self.holds(self.silent_value({leaf: {(): level} for leaf in self.leaves()}))
+            for level in (1e-18, 1e18)
+        )
+
+    def silent_value(
+        self, operands: Mapping[SeriesExpression, Mapping[Labels, float]]
+    ) -> float | None:
+        """Return the value of a group without any spans, given the ungrouped operands."""
         group: Labels = (("", ""),)
         silent = {
             leaf: {group: 0.0} if count_grouping(leaf) else {}
             for leaf in self.leaves()
             if grouping(leaf)
         }
-        return any(
-            self.holds(
-                self.evaluate(
-                    {leaf: silent.get(leaf, {(): level}) for leaf in self.leaves()}
-                ).get(group)
-            )
-            for level in (1e-18, 1e18)
-        )
+        return self.evaluate({**operands, **silent}).get(group)
 
     def holds_without_spans(self) -> bool:
         """Return whether the loss of spans alone can satisfy the condition."""

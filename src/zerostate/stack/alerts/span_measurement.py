@@ -155,7 +155,14 @@ class SpanMeasurement(Measurement):
     def _sample_of(self, window: _Window) -> Sample:
         is_complete = self._is_complete(window.end_ns, self._rule.range_ns)
         values = self._values(window, is_complete=is_complete)
-        return Sample(window.end_ns, values, is_complete, window.estimated)
+        silent = self._expression.silent_value(window.values)
+        return Sample(
+            window.end_ns,
+            values,
+            is_complete,
+            window.estimated,
+            silent_value=None if self._expression.holds(silent) else silent,
+        )
 
     def _values(self, window: _Window, *, is_complete: bool) -> Mapping[Labels, float]:
         """Return the value of each series. Pass windows in chronological order.
@@ -174,14 +181,16 @@ class SpanMeasurement(Measurement):
         }
         expression = self._expression
         operands = dict(window.values)
-        for leaf in self._leaves if is_complete else ():
+        for leaf in self._leaves:
             if (counted_by := count_grouping(leaf)) is not None:
                 groups = self._last_seen_ns.get(counted_by, [()])
                 operands[leaf] = dict.fromkeys(groups, 0.0) | operands[leaf]
         result = expression.evaluate(operands)
-        if not is_complete and expression.holds_without_spans():
+        if not is_complete:
             # The count of a part of the window would look like a loss of traffic.
-            return {key: v for key, v in result.items() if not expression.holds(v)}
+            result = {key: v for key, v in result.items() if not expression.holds(v)}
+            if not expression.holds_without_spans():
+                result |= expression.evaluate(window.values)
         check_size(sum(map(expression.holds, result.values())), MAX_SERIES)
         return result
 

@@ -38,7 +38,7 @@ class Alert:
         since_ns: When the alert entered this state.
         seen_ns: The last evaluation in which the condition was true.
         held_ns: How long the condition has been true.
-        value: The value at `seen_ns`.
+        value: The last value that was measured while the alert was active.
         labels: The labels that identify the alert.
         annotations: Annotations, rendered with the value at which it started firing.
         fired_ns: When it started firing, or 0 if it has not fired.

@@ -144,6 +144,39 @@ def test_live_evaluation_and_backtest_fire_at_same_times(
     assert _run(tmp_path, rules, spans, range(40)) == (expected, expected)
 
 
+@pytest.mark.parametrize(
+    ("expr", "values"),
+    [
+        ("{ status = error } | count_over_time() > 2", [2, 1, 0]),
+        ("{ status = error } | count_over_time() by (name) > 2", [2, 1, 0]),
+        ("({ status = error } | rate()) / ({ } | rate()) > 0.5", [0.4, 0.2, 0]),
+    ],
+)
+@pytest.mark.parametrize("is_restarted", [True, False])
+def test_alert_that_may_not_resolve_yet_has_the_current_value(
+    tmp_path, expr, values, is_restarted
+):
+    spans = _every_minute("a", range(10), error=True) + _every_minute(
+        "b", range(10, 20)
+    )
+    store = MemoryStore()
+    asyncio.run(store.write(batch(of_service("shop", *spans))))
+    fields = "" if is_restarted else "keep_firing_for: 1h"
+    stack = Stack(tmp_path, _rules(expr, fields, "query_offset: 0s,"), store.reader)
+    shown = []
+    for minute in (10, 13, 14, 15):
+        stack.clock.advance((T0_NS - stack.clock.wall_ns()) / 1e9 + minute * 60)
+        if is_restarted and minute == 13:
+            stack.crash()
+            stack.start()
+        stack.loop.run(stack.alerting.evaluate_due())
+        [alerts] = stack.alerting.state_store.alerts.values()
+        shown += (each.value for each in alerts.values() if each.is_active)
+    stack.close()
+
+    assert shown[1:] == pytest.approx(values)
+
+
 def test_silent_group_is_loaded_from_store_and_expires_after_a_day(tmp_path):
     spans = _every_minute("gone", [58])
     rules = _rules(_SILENT, group="interval: 1h,")
