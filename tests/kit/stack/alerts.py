@@ -81,7 +81,7 @@ class Stack:
         self.loop = asyncio.Runner()
         self.start()
 
-    def start(self, running=None) -> None:
+    def start(self, running=None, logs=None) -> None:
         self.alerting = Alerting(
             WatchedRules(self.file),
             reader=self.reader,
@@ -90,6 +90,7 @@ class Stack:
             clock=self.clock,
             post=self.webhook.post,
             running=running,
+            logs=logs,
         )
 
     def crash(self) -> None:

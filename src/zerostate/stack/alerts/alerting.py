@@ -54,7 +54,7 @@ from zerostate.stack.queues.stored import StoredQueues
 from zerostate.stack.running import RunningSpans, StateReader
 from zerostate.stack.server.availability import Availability
 from zerostate.stack.server.periodic import PERIODIC
-from zerostate.stack.store import Reader
+from zerostate.stack.store import LogReader, Reader
 from zerostate.stack.store.context.omissions import collect_omissions
 from zerostate.stack.store.context.repeatable_reads import repeatable_reads
 from zerostate.stack.store.logged_exceptions import TRUNCATED
@@ -108,6 +108,7 @@ class Alerting:
         post: Post | None = None,
         running: RunningSpans | None = None,
         queues: StoredQueues | None = None,
+        logs: LogReader | None = None,
         news: News | None = None,
         silences: Silences | None = None,
         storage_problem: Callable[[], str] = str,
@@ -147,6 +148,7 @@ class Alerting:
         self._first_checks_ns: dict[str, int] = {}
         self._reader = without_example(reader)
         self._running = RunningSpans(clock) if running is None else running
+        self._logs = logs
         self._figures = SharedFigures(queues)
         self._started_ns = self._clock.wall_ns()
         self._last_ns: dict[Group, int] = {}
@@ -381,7 +383,12 @@ class Alerting:
             # Unfinished spans are restored after a restart, so no window lacks them.
             known_from_ns = 0
         return measurement_of(
-            rule, reader, self._figures, known_from_ns, self.availability
+            rule,
+            reader,
+            self._figures,
+            known_from_ns,
+            self.availability,
+            logs=self._logs,
         )
 
     def close(self) -> None:

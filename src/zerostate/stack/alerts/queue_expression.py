@@ -6,6 +6,7 @@ from typing import Final, NamedTuple, cast
 from typing_extensions import override
 
 from zerostate.stack.alerts.expression import Expression
+from zerostate.stack.alerts.log_expression import COUNT
 from zerostate.stack.patterns import anchored, full_match
 from zerostate.stack.queues.schemas import QueueFigures, QueueRow
 from zerostate.stack.store.evaluation.values import COMPARISONS
@@ -44,7 +45,7 @@ class QueueExpression(Expression):
         cursor = Cursor(text)
         if cursor.token.text not in _GAUGES:
             raise cursor.unexpected(
-                f"the gauge {_WAITING} or {_OLDEST} on its own, or a TraceQL metrics query"
+                f"the gauge {_WAITING} or {_OLDEST} on its own, {COUNT}, or a TraceQL metrics query"
             )
         gauge = cursor.take().text
         matchers = []

@@ -1,4 +1,4 @@
-"""Parser for Prometheus-style alerting rule files about spans and queues."""
+"""Parser for Prometheus-style alerting rule files about spans, queues and logs."""
 
 import hashlib
 from collections.abc import Callable, Iterator, Mapping
@@ -13,6 +13,12 @@ from zerostate.errors import ConfigError, QuerySyntaxError
 from zerostate.stack.alerts.destinations import Destination, read_destinations
 from zerostate.stack.alerts.expression import Expression
 from zerostate.stack.alerts.formats.kinds import KINDS
+from zerostate.stack.alerts.log_expression import (
+    COUNT,
+    LogExpression,
+    counts_logs,
+    with_log_hint,
+)
 from zerostate.stack.alerts.queue_expression import QueueExpression, names_gauge
 from zerostate.stack.alerts.span_expression import SpanExpression
 from zerostate.stack.alerts.templates import Template
@@ -118,11 +124,9 @@ def parse_rules(
 
     def read_rule(node: yaml.Node) -> Rule:
         rule = reader.read(_RuleSettings, node, "rule").to_rule(source)
-        if rule.state and isinstance(rule.expression, QueueExpression):
+        if rule.state and (counted := _counted_instead_of_spans(rule.expression)):
             raise source.error(
-                node,
-                f"spans: {rule.state} does not apply to {rule.expression.gauge}, "
-                "which measures messages; remove it",
+                node, f"spans: {rule.state} does not apply to {counted}; remove it"
             )
         line = source.line(node)
         if (first := first_lines.setdefault(rule.id, line)) != line:
@@ -149,6 +153,12 @@ def parse_rules(
     return RulesFile(tuple(groups), tuple(destinations), file.notify, tuple(warnings))
 
 
+def _counted_instead_of_spans(expression: Expression) -> str:
+    if isinstance(expression, QueueExpression):
+        return f"{expression.gauge}, which measures messages"
+    return COUNT if isinstance(expression, LogExpression) else ""
+
+
 def _parse_name(text: str) -> str:
     if not text.strip():
         raise ValueError("is empty")
@@ -157,10 +167,12 @@ def _parse_name(text: str) -> str:
 
 def _parse_expression(text: str) -> Expression:
     try:
+        if counts_logs(text.strip()):
+            return LogExpression.parse(text.strip())
         kind = QueueExpression if names_gauge(text.strip()) else SpanExpression
         return kind.parse(text.strip())
     except QuerySyntaxError as error:
-        raise ValueError(str(error)) from error
+        raise ValueError(with_log_hint(error)) from error
 
 
 def _parse_delay(text: str) -> int:

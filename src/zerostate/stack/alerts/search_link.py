@@ -1,4 +1,4 @@
-"""The search for the spans that an alert measures, and the link to its page or queue."""
+"""The search for the spans that an alert measures, and the link to its page, queue or logs."""
 
 import json
 import re
@@ -9,6 +9,7 @@ from urllib.parse import quote_plus, urlencode
 from zerostate.stack.alerts.expression import Expression, label_name
 from zerostate.stack.alerts.identity import restored_labels
 from zerostate.stack.alerts.label_hashes import value_identity
+from zerostate.stack.alerts.log_expression import LogExpression
 from zerostate.stack.alerts.notifications import Notification, page_path
 from zerostate.stack.alerts.queue_expression import QueueExpression
 from zerostate.stack.alerts.rules import Group, Rule
@@ -51,23 +52,51 @@ def search_query(
 def alert_path(group: Group, rule: Rule, alert: Notification) -> str:
     """Return the page of a rule, with the query and the period of one of its alerts.
 
-    The alert of a queue leads to that queue instead.
+    The alert of a queue leads to that queue instead, and one about logs to their records.
     """
     labels = restored_labels(rule, alert.labels)
     if isinstance(rule.expression, QueueExpression):
         return _queue_path(labels.get("queue", ""))
     first_ns = alert.starts_ns - group.offset_ns - rule.hold_ns - rule.range_ns
+    last_ns = alert.ends_ns or alert.starts_ns
+    filters = log_filters(rule.expression)
+    if filters is not None and _fit_link(filters):
+        return page_path("/logs", first_ns, last_ns, **filters)
     query = "" if rule.state else search_query(rule.expression, labels)
     if len(quote_plus(query, errors="replace")) > _MAX_QUERY_CHARACTERS:
         query = ""
-    last_ns = alert.ends_ns or alert.starts_ns
     return page_path("/alerts", first_ns, last_ns, rule=rule.id, traceql=query)
+
+
+def log_filters(expression: Expression) -> dict[str, str] | None:
+    """Return the parameters with which the Logs view lists what `expression` counts, if any."""
+    if not isinstance(expression, LogExpression):
+        return None
+    filters = dict(expression.filters)
+    if severity := filters.get("severity"):
+        filters["severity"] = severity.lower()
+    if pairs := ["=".join(map(_quoted, each)) for each in expression.attributes]:
+        filters["attributes"] = " ".join(pairs)
+    return filters
+
+
+def _quoted(text: str) -> str:
+    return (
+        text if _PLAIN_NAME.fullmatch(text) else '"{}"'.format(text.replace('"', '""'))
+    )
+
+
+def _fit_link(parameters: Mapping[str, str]) -> bool:
+    """Return whether parameters are short enough for a link, and have no secret."""
+    is_short = len(urlencode(parameters, errors="replace")) <= _MAX_QUERY_CHARACTERS
+    return is_short and all(
+        value_identity(each) == each for each in parameters.values()
+    )
 
 
 def _queue_path(name: str) -> str:
     query = urlencode({"words": name}, errors="replace")
-    is_usable = value_identity(name) == name and len(query) <= _MAX_QUERY_CHARACTERS
-    return f"/queues?{query}" if is_usable else "/queues"
+    return f"/queues?{query}" if _fit_link({"words": name}) else "/queues"
 
 
 def _spanset_before(text: str, function: str) -> str:

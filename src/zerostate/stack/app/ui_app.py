@@ -84,6 +84,7 @@ def ui_app(
                 reader,
                 lambda: store.counters.oldest_ns,
                 queues=analyses.queues if analyses else None,
+                logs=store.logs,
             ).routes(),
             *ErrorOriginApi(store.logs, live_reader(store.reader, running)).routes(),
             *MetricsApi(store.metrics).routes(),

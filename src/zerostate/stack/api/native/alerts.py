@@ -55,7 +55,7 @@ from zerostate.stack.api.native.schemas import (
 from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.queues.stored import StoredQueues
-from zerostate.stack.store import Reader
+from zerostate.stack.store import LogReader, Reader
 from zerostate.units import NS_PER_S
 
 DEFAULT_SINCE_NS: Final = 24 * 3600 * NS_PER_S
@@ -74,11 +74,14 @@ class AlertsApi:
         oldest_ns: Callable[[], int],
         clock: Clock | None = None,
         queues: StoredQueues | None = None,
+        *,
+        logs: LogReader | None = None,
     ) -> None:
         """`alerting` is None without rules; `oldest_ns` returns the earliest stored start time."""
         self._source = alerting
         self._reader = reader
         self._queues = queues
+        self._logs = logs
         self._oldest_ns = oldest_ns
         self._clock = clock or SystemClock()
 
@@ -232,7 +235,9 @@ class AlertsApi:
 
     def _measurement(self, rule: Rule, period: BacktestRange) -> Measurement:
         figures = SharedFigures(self._queues)
-        return measurement_of(rule, self._reader, figures, period.known_from_ns)
+        return measurement_of(
+            rule, self._reader, figures, period.known_from_ns, logs=self._logs
+        )
 
     async def _backtest(
         self, group: Group, rule: Rule, period: BacktestRange

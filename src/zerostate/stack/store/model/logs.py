@@ -1,7 +1,8 @@
 """Query types and interfaces for log storage."""
 
+import re
 from dataclasses import InitVar, dataclass, field
-from typing import Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from zerostate.stack.otlp import Resource
 from zerostate.stack.otlp.log_model import LogRecord
@@ -17,6 +18,11 @@ from zerostate.stack.store.model.records import (
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.trace_analysis.reading.log_fields import LogReading
 from zerostate.trace_analysis.reading.service_names import ENVIRONMENT_KEYS
+
+MAX_WORDS: Final = 16
+"""Maximum number of search terms. Each term requires a scan of all candidate bodies."""
+
+_WORDS: Final = re.compile(r'"([^"]*)"|([^\s"]+)')
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +101,11 @@ class LogQuery:
     arrived_until: int | None = None
     oldest_first: bool = False
     timeout_s: float = DEFAULT_TIMEOUT_S
+
+
+def search_terms(text: str) -> tuple[str, ...]:
+    """Split a text into the words of a query; a quoted phrase is one term."""
+    return tuple(word for groups in _WORDS.findall(text) for word in groups if word)
 
 
 def resource_members(resource: Resource) -> frozenset[tuple[str, str]]:
