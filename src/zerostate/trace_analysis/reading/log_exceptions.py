@@ -43,10 +43,15 @@ def _member(table: Iterable[LogField]) -> str:
 
 _STACK_MEMBER: Final = _member(names.STACK_TRACE_FIELDS)
 
-TYPE: Final = f'{_member(names.ERROR_TYPE_FIELDS)}({_CHARS})"'
-MESSAGE: Final = f'{_member(names.ERROR_FIELDS)}({_CHARS})"'
-STACK_TRACE: Final = f'{_STACK_MEMBER}({_FIRST_LINE}{_CHARS})"'
-"""Each captures a string with its escapes. A ``stack`` of one line is the application's data."""
+FIELD_PATTERNS: Final = (
+    (_member(names.ERROR_TYPE_FIELDS), _CHARS),
+    (_member(names.ERROR_FIELDS), _CHARS),
+    (_STACK_MEMBER, _FIRST_LINE + _CHARS),
+)
+"""For each of the `ExceptionFields`, what precedes its string, and the string with its escapes.
+
+They have no groups, which would slow RE2 down. A ``stack`` of one line is the application's data.
+"""
 
 HAS_EXCEPTION: Final = (
     f'{_STACK_MEMBER}{_FIRST_LINE}{_CHARS}"'
@@ -75,8 +80,11 @@ def escaped_fields(body: str) -> ExceptionFields:
     """Return the fields as they are written in a body."""
     if not OBJECT_START.match(body):
         return ExceptionFields()
-    matches = (re.search(each, body, re.ASCII) for each in (TYPE, MESSAGE, STACK_TRACE))
-    return ExceptionFields(*(match[1] if match else "" for match in matches))
+    texts = []
+    for start, value in FIELD_PATTERNS:
+        match = re.search(start + value, body, re.ASCII)
+        texts.append(re.sub(f"^{start}", "", match[0], flags=re.ASCII) if match else "")
+    return ExceptionFields(*texts)
 
 
 def exception_in_body(body: str) -> ExceptionFields:

@@ -31,7 +31,7 @@ _FUNCTIONS: Final = {
 }
 """The functions that hash values, list matches and replace matches."""
 
-_FIRST_GROUP: Final = {"duckdb": "regexp_extract({}, 1)", "clickhouse": "extract({})"}
+_FIRST_MATCH: Final = {"duckdb": "regexp_extract", "clickhouse": "extract"}
 
 
 def json_member(source: str, key: str) -> str:
@@ -86,18 +86,20 @@ def exception_columns(
 def _exception_in(dialect: Dialect, body: str) -> tuple[str, str, str]:
     """Return the SQL of a body's exception. Without a message, those of its stack trace count."""
     kind, message, stacktrace = (
-        _FIRST_GROUP[dialect].format(f"{body}, {_literal(dialect, pattern)}")
-        for pattern in (
-            log_exceptions.TYPE,
-            log_exceptions.MESSAGE,
-            log_exceptions.STACK_TRACE,
-        )
+        _string_in(dialect, body, *each) for each in log_exceptions.FIELD_PATTERNS
     )
     headers = _FUNCTIONS[dialect][2].format(
         f"{stacktrace}, {_literal(dialect, log_exceptions.FRAMES)}, ' '"
     )
     message = f"coalesce(nullif({message}, ''), {headers})"
     return kind, message, _unescaped(dialect, stacktrace)
+
+
+def _string_in(dialect: Dialect, body: str, start: str, value: str) -> str:
+    member = f"{_FIRST_MATCH[dialect]}({body}, {_literal(dialect, start + value)})"
+    return _FUNCTIONS[dialect][2].format(
+        f"{member}, {_literal(dialect, f'^{start}')}, ''"
+    )
 
 
 def _literal(dialect: Dialect, pattern: str) -> str:
