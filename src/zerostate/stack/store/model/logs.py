@@ -1,7 +1,8 @@
 """Query types and interfaces for log storage."""
 
+import re
 from dataclasses import InitVar, dataclass, field
-from typing import Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from zerostate.stack.otlp import Resource
 from zerostate.stack.otlp.log_model import LogRecord
@@ -17,6 +18,11 @@ from zerostate.stack.store.model.records import (
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.trace_analysis.reading.log_fields import LogReading
 from zerostate.trace_analysis.reading.service_names import ENVIRONMENT_KEYS
+
+MAX_WORDS: Final = 16
+"""Maximum number of search terms. Each term requires a scan of all candidate bodies."""
+
+_WORDS: Final = re.compile(r'"([^"]*)"|([^\s"]+)')
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +63,10 @@ class LogQuery:
         resource: A resource of a stored record. A match has the same attributes, in any
             order. None disables the filter.
         environment: The deployment environment; empty disables the filter.
-        has_exception: Require ``exception.type`` or ``exception.message`` in the record.
-        exception_text: A substring that one of these must contain, case-insensitive.
+        has_exception: Require ``exception.type`` or ``exception.message`` in the record's
+            attributes, or an exception in its body; see `log_exceptions`.
+        exception_type: The value of the first attribute, or else a substring of the body.
+        exception_text: A substring of either attribute, or else of the body, case-insensitive.
         trace_id: The trace id; empty disables the filter.
         span_id: The span id; empty disables the filter.
         start_ns: The start of the time range, inclusive.
@@ -81,6 +89,7 @@ class LogQuery:
     resource: Resource | None = None
     environment: str = ""
     has_exception: bool = False
+    exception_type: str = ""
     exception_text: str = ""
     trace_id: bytes = b""
     span_id: bytes = b""
@@ -92,6 +101,11 @@ class LogQuery:
     arrived_until: int | None = None
     oldest_first: bool = False
     timeout_s: float = DEFAULT_TIMEOUT_S
+
+
+def search_terms(text: str) -> tuple[str, ...]:
+    """Split a text into the words of a query; a quoted phrase is one term."""
+    return tuple(word for groups in _WORDS.findall(text) for word in groups if word)
 
 
 def resource_members(resource: Resource) -> frozenset[tuple[str, str]]:

@@ -57,6 +57,9 @@ LEVEL_PREFIXES: Final = {
 }
 """The starts of level names in upper case, by ascending severity. The first match decides."""
 
+WHOLE_LEVEL_NAMES: Final = {"LOG": "INFO"}
+"""The names that are no prefixes, in upper case: NestJS's and PostgreSQL's, but not ``LOG_ERR``."""
+
 NUMERIC_LEVELS: Final = {
     "10": "TRACE",
     "20": "DEBUG",
@@ -114,9 +117,12 @@ SPAN_ID_FIELDS: Final = _id_fields(
     "span", _at("@sp"), _at("logging.googleapis.com/spanId")
 )
 
-TRACE_ID: Final = "^(?:projects/[^/]+/traces/)?([0-9a-fA-F]{32})"
+TRACE_ID: Final = "^(?:projects/[^/]+/traces/)?([0-9a-fA-F]{32}|[0-9a-fA-F]{16})"
 SPAN_ID: Final = "^([0-9a-fA-F]{16})"
-"""Match an entire id, and capture its digits. Valid in Python and RE2."""
+"""Match an entire id, and capture its digits. Valid in Python and RE2.
+
+A trace id of 64 bits, as Brave writes it, stands for the one with leading zeros.
+"""
 
 LOGGER_FIELDS: Final = (
     _at("logger"),  # zap, structlog, NLog
@@ -161,12 +167,23 @@ MESSAGE_FIELDS: Final = (
     _at("log"),  # Docker, Fluent Bit
 )
 
+ERROR_TYPE_FIELDS: Final = (
+    _at("exception.type"),
+    _at("exception", "type"),
+    _at("err", "type"),  # Pino
+    _at("err", "name"),  # Bunyan
+    _at("error.type"),  # ECS
+    _at("error", "type"),
+    _at("exception", "exception_class"),  # Log4j
+)
+
 ERROR_FIELDS: Final = (
     _at("error"),
     _at("err"),
     _at("err", "message"),  # Pino, Bunyan
     _at("error", "message"),  # ECS
     _at("error.message"),
+    _at("exception.message"),
     _at("exception", "message"),
     _at("fields", "error"),
     _at("exception", "exception_message"),  # Log4j
