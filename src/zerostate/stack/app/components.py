@@ -249,6 +249,7 @@ class Components:
             page_url=page_url,
             running=self.write_path.running,
             queues=self._analyses.queues,
+            logs=self._store.logs,
             news=News(reader, incidents, errors, page_url, self._silences.matches),
             silences=self._silences,
             storage_problem=self.write_path.problem,

@@ -34,7 +34,7 @@ from zerostate.stack.alerts.notifications import (
 )
 from zerostate.stack.alerts.queue_measurement import SharedFigures
 from zerostate.stack.alerts.rules import Group, Rule, parse_rules
-from zerostate.stack.alerts.search_link import search_query
+from zerostate.stack.alerts.search_link import log_filters, search_query
 from zerostate.stack.alerts.service import AlertingService
 from zerostate.stack.alerts.states import Alert, State
 from zerostate.stack.api.native.destinations import audit_destination
@@ -268,6 +268,7 @@ def _rule_json(group: Group, rule: Rule) -> RuleDefinition:
         "comparison": threshold.operator,
         "threshold": threshold.value,
         "traceql": search_query(rule.expression),
+        "logFilters": log_filters(rule.expression),
         "rangeSeconds": rule.range_ns / NS_PER_S,
         "forSeconds": rule.hold_ns / NS_PER_S,
         "keepFiringForSeconds": rule.keep_firing_ns / NS_PER_S,

@@ -42,6 +42,7 @@ from zerostate.stack.store.log_context import (
 )
 from zerostate.stack.store.model.log_field_values import field_values
 from zerostate.stack.store.model.log_templates import fill_template
+from zerostate.stack.store.model.logs import MAX_WORDS, search_terms
 from zerostate.stack.store.model.records import END_OF_TIME_NS
 
 MAX_LOGS: Final = 1_000
@@ -55,13 +56,9 @@ _DEFAULT_CONTEXT_LINES: Final = 10
 
 VOLUME_STEPS: Final = 60
 
-MAX_WORDS: Final = 16
-"""Maximum number of search terms. Each term requires a scan of all candidate bodies."""
-
 _MAX_SKIPPED: Final = 10**6
 """Maximum offset among records with the same timestamp in a page token."""
 
-_WORDS: Final = re.compile(r'"([^"]*)"|([^\s"]+)')
 _TOKEN: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,7})", re.ASCII)
 _ID: Final = re.compile(rf"([0-9]{{1,20}})-([0-9a-f]{{{2 * DIGEST_BYTES}}})")
 _TIMES: Final = ("start", "end", "since")
@@ -213,11 +210,10 @@ def _severity(name: str, text: str) -> int:
 
 
 def _words(param: tuple[str, str] | None) -> tuple[str, ...]:
-    """Split a parameter into search terms; a quoted phrase is one term."""
     if param is None:
         return ()
     name, text = param
-    words = tuple(word for groups in _WORDS.findall(text) for word in groups if word)
+    words = search_terms(text)
     if len(words) > MAX_WORDS:
         raise InvalidQueryError(
             f"parameter '{name}' has {len(words)} words; the limit is {MAX_WORDS}"

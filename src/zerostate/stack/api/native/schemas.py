@@ -190,6 +190,7 @@ class RuleDefinition(Labelled):
     comparison: str
     threshold: float
     traceql: str
+    logFilters: NotRequired[dict[str, str] | None]
     rangeSeconds: float
     forSeconds: float
     keepFiringForSeconds: NotRequired[float]
