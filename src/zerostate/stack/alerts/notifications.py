@@ -104,7 +104,7 @@ def page_path(path: str, first_ns: int, last_ns: int, **parameters: str) -> str:
 
 
 def link_of(notification: Notification, page_url: str) -> str:
-    # The annotations of a rule may contain span data, so they are never used as a link.
+    # The annotations of a rule may contain span data, so none of them replaces this link.
     links = notification.annotations if notification.is_news else {}
     return links.get("link") or page_url + (notification.path or "/alerts")
 

@@ -117,7 +117,8 @@ KINDS: Final[Mapping[str, Kind]] = {
     ),
     "teams": Kind(
         payload=lambda sent: messages.teams_payload(sent.batch, sent.page_url),
-        message_interval_s=1,
+        # A workflow may post 25 cards in 5 minutes, and its webhook reports no excess.
+        message_interval_s=13,
     ),
     "ntfy": Kind(
         payload=lambda sent: messages.ntfy_payload(sent.batch, sent.page_url, sent.url),

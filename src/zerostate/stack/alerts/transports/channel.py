@@ -15,7 +15,7 @@ from typing import Final, Protocol, final
 from zerostate._base.backoff import Backoff
 from zerostate.clock import Clock
 from zerostate.stack.alerts.destinations import Destination
-from zerostate.stack.alerts.formats.messages import MAX_ITEMS
+from zerostate.stack.alerts.formats.items import MAX_ITEMS
 from zerostate.stack.alerts.notifications import INCIDENT, Notification
 from zerostate.stack.alerts.transports.failures import DeliveryError, UnreachableError
 from zerostate.units import NS_PER_S
@@ -37,6 +37,9 @@ RESEND_INTERVAL_NS: Final = 60 * NS_PER_S
 
 REJECTED_NS: Final = 3_600 * NS_PER_S
 """A message is dropped if it has been rejected for this long while others were accepted."""
+
+_MAX_QUEUE_DELAY_S: Final = 50
+"""Notifications are summarised if the rate limit would delay the last one for longer."""
 
 _MAX_FAILURES: Final = 3
 """After this many failures in a row, the destination itself is taken to be down."""
@@ -225,7 +228,7 @@ class Channel:
         # An outage is not the fault of any message, so it does not change their order.
         suspects = self._rejections.keys()
         batch = [n for own in alerts if own[0] not in suspects for n in own]
-        if len(batch) > MAX_ITEMS:
+        if len(batch) > MAX_ITEMS or (len(batch) - 1) * interval_s > _MAX_QUEUE_DELAY_S:
             batch.sort(key=lambda number: (ready[number].name != INCIDENT, number))
         elif batch:
             batch = [min(batch)]
