@@ -569,7 +569,7 @@ sections:
       summary: The `destinations` of notifications, without their addresses. `denial` is the reason why this client cannot change them.
       returns: DestinationList
     /api/zs/destinations/test:
-      summary: Sends a test message to the `address` in the body. Its `kind` (`slack`, `discord`, `teams` or `ntfy`) is optional for the public services. A delivery that failed has a `problem`.
+      summary: Sends a test message to the `address` in the body. Its `kind` (`slack`, `discord`, `teams`, `ntfy` or `webhook`) is optional for the public services. A delivery that failed has a `problem`.
       body: [application/json]
       returns: TestedDestination
     /api/zs/destinations/add:

@@ -75,6 +75,23 @@ def test_empty_stack_leads_to_a_delivered_test_message_and_a_saved_destination(
         phone.goto("about:blank")
 
 
+def test_plain_webhook_is_saved_and_receives_the_format_of_alertmanager(
+    page: Page, chat: ChatServer, tmp_path: Path
+) -> None:
+    with StackProcess(tmp_path) as stack:
+        page.goto(f"{stack.ready['ui']}/alerts")
+        card = page.get_by_test_id("destinations")
+        card.get_by_role("textbox", name="Address").fill(chat.url)
+        card.get_by_role("combobox").select_option("webhook")
+        card.get_by_role("button", name="Save").click()
+        saved = card.get_by_test_id("destination")
+        expect(saved).to_contain_text(f"Webhook at {chat.host}")
+        saved.get_by_role("button", name="Send test").click()
+        expect(saved).to_contain_text("Last delivery")
+        assert chat.wait_for("commonLabels").endswith(SECRET)
+        page.goto("about:blank")
+
+
 def test_reader_without_the_permission_can_neither_add_nor_test_a_destination(
     unwatched: Page, chat: ChatServer, tmp_path: Path
 ) -> None:

@@ -41,14 +41,14 @@ def add(
         option(
             "--kind KIND",
             "slack, discord, teams or ntfy, for a self-hosted server; for Mattermost,"
-            " slack. Default: detected from the host.",
+            " slack; for your own program, webhook. Default: detected from the host.",
         ),
     ] = "",
     url: StackUrl = DEFAULT_UI_URL,
     as_json: Json = False,
     _verbose: Verbose = False,
 ) -> int:
-    """Test and save a Slack, Discord, Teams or ntfy address.
+    """Test and save a Slack, Discord, Teams, ntfy or webhook address.
 
     The running stack sends a test message. If it is accepted, the stack saves the address
     and reports incidents, new errors and alerts there. Otherwise, the exit code is 3.

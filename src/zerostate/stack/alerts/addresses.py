@@ -20,6 +20,7 @@ _DOMAINS: Final = {
     "discord": ("discord.com", "discordapp.com"),
     "teams": ("api.powerplatform.com", "logic.azure.com"),
     "ntfy": ("ntfy.sh",),
+    "webhook": (),
 }
 """The kinds that can be saved, with the domains of their public services."""
 

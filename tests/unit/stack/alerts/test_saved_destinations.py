@@ -251,7 +251,7 @@ async def test_new_credentials_or_kind_replace_the_saved_entry(
         ]
 
 
-@pytest.mark.parametrize("kind", ["slack", "discord", "teams", "ntfy"])
+@pytest.mark.parametrize("kind", ["slack", "discord", "teams", "ntfy", "webhook"])
 @in_event_loop
 async def test_addresses_that_differ_in_their_query_are_both_saved(tmp_path, kind):
     async with started(tmp_path) as stack:

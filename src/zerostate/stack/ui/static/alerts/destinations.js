@@ -27,6 +27,7 @@ const KIND_CHOICES = [
   ["discord", "Discord"],
   ["teams", "Teams"],
   ["ntfy", "ntfy"],
+  ["webhook", "Plain webhook (Alertmanager's format)"],
 ];
 
 /**
