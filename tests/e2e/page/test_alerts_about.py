@@ -76,7 +76,7 @@ def test_silences_are_shared_by_the_view_and_the_cli(
         expect(card.get_by_role("alert")).to_contain_text("Expected different labels")
         card.get_by_label("Labels").fill('name="GET /cart", service = shop')
         card.get_by_label("Comment").fill("<b>upgrade</b>")
-        card.get_by_role("button", name="Add silence").click()
+        card.get_by_role("button", name="Add silence").dblclick()
         expect(card.get_by_role("listitem")).to_contain_text("<b>upgrade</b>")
         accessible(phone)
         phone.goto("about:blank")

@@ -3,6 +3,7 @@
 
 /** @import { AddedDestination, DestinationList, ListedDestination, RemovedDestination, TestedDestination } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
+import { actionButton } from "../base/action_button.js";
 import { getJson, postJson } from "../base/api.js";
 import { codeSpans, h, untrustedText } from "../base/dom.js";
 import { dateMinute, plural } from "../base/format.js";
@@ -44,8 +45,6 @@ export function destinationsCard(page, onChange) {
   const failure = h("p", { class: "field-error", role: "alert" });
   let shown = "";
   let queue = Promise.resolve();
-  /** @type {Set<string>} */
-  const pending = new Set();
 
   const refresh = async () => {
     /** @type {DestinationList} */
@@ -67,14 +66,12 @@ export function destinationsCard(page, onChange) {
   };
 
   /**
-   * Run an action after the earlier ones, unless it repeats one in progress, as a double click does.
+   * Run an action after the earlier ones.
    *
    * @param {string} progress
    * @param {() => Promise<string>} action Resolves to the description of its result.
    */
   const attempt = (progress, action) => {
-    if (pending.has(progress)) return queue;
-    pending.add(progress);
     queue = queue.then(async () => {
       [status.textContent, failure.textContent] = [progress, ""];
       try {
@@ -84,7 +81,6 @@ export function destinationsCard(page, onChange) {
         status.textContent = "";
         failure.textContent = message.charAt(0).toUpperCase() + message.slice(1);
       }
-      pending.delete(progress);
     });
     return queue;
   };
@@ -127,11 +123,7 @@ export function destinationsCard(page, onChange) {
   const actions = ({ name, saved }) =>
     saved
       ? [
-          h(
-            "button",
-            { type: "button", class: "link", onclick: () => test(`${PATH}/${name}/test`, {}) },
-            "Send test",
-          ),
+          actionButton("Send test", () => test(`${PATH}/${name}/test`, {}), { class: "link" }),
           removeButton(() => remove(name)),
         ]
       : [];
@@ -174,21 +166,16 @@ function addressForm(onTest, onSave) {
     {},
     ...KIND_CHOICES.map(([value, label]) => h("option", { value }, label)),
   );
-  const save = h("button", { type: "submit", class: "primary" }, "Save");
-  const form = h(
+  const body = () => ({ address: address.value, kind: kind.value });
+  return h(
     "form",
     { class: "destination-form", "aria-label": "Add a destination", hidden: true },
     h("label", {}, "Address", address),
     h("label", {}, "Kind", kind),
     // Enter selects the first button.
-    h("button", { type: "submit" }, "Send test"),
-    save,
+    actionButton("Send test", () => onTest(body()), { type: "submit" }),
+    actionButton("Save", () => onSave(body()), { type: "submit", class: "primary" }),
   );
-  form.addEventListener("submit", (event) => {
-    event.preventDefault();
-    (event.submitter === save ? onSave : onTest)({ address: address.value, kind: kind.value });
-  });
-  return form;
 }
 
 /**
@@ -197,11 +184,13 @@ function addressForm(onTest, onSave) {
  * @param {() => unknown} onConfirm
  */
 function removeButton(onConfirm) {
-  const button = h("button", { type: "button", class: "link" }, "Remove");
-  button.addEventListener("click", () => {
-    if (button.textContent === "Remove") button.textContent = "Confirm removal";
-    else onConfirm();
-  });
+  const press = () => {
+    if (button.textContent !== "Remove") return onConfirm();
+    button.textContent = "Confirm removal";
+    return undefined;
+  };
+  /** @type {HTMLButtonElement} */
+  const button = actionButton("Remove", press, { class: "link" });
   button.addEventListener("blur", () => (button.textContent = "Remove"));
   return button;
 }

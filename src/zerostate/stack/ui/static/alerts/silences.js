@@ -3,6 +3,7 @@
 
 /** @import { Silence, SilenceList } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
+import { actionButton } from "../base/action_button.js";
 import { getJson, postJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
 import { dateMinute } from "../base/format.js";
@@ -46,9 +47,10 @@ export function silencesCard(page, onChange) {
   };
   /** @param {Silence} silence */
   const item = (silence) => {
-    const expire = h("button", { type: "button", class: "link" }, "Expire");
-    expire.addEventListener("click", () =>
-      attempt(() => postJson(`${PATH}/${silence.id}/expire`, page.signal).then(onChange)),
+    const expire = actionButton(
+      "Expire",
+      () => attempt(() => postJson(`${PATH}/${silence.id}/expire`, page.signal).then(onChange)),
+      { class: "link" },
     );
     const chips = labelChips(Object.entries(silence.labels));
     const [from, to] = [silence.startsAt, silence.endsAt].map((time) =>
@@ -70,6 +72,17 @@ export function silencesCard(page, onChange) {
       ),
     );
   };
+  const add = async () => {
+    const params = {
+      labels: JSON.stringify(parseMatchers(labels.value)),
+      start: start.value && new Date(start.value).toISOString(),
+      duration: duration.value.trim(),
+      comment: comment.value,
+    };
+    await postJson(buildUrl(`${PATH}/add`, params), page.signal);
+    labels.value = start.value = comment.value = "";
+    await onChange();
+  };
   const form = h(
     "form",
     { class: "silence-form" },
@@ -77,22 +90,8 @@ export function silencesCard(page, onChange) {
     h("label", {}, "Start (optional, local time)", start),
     h("label", {}, "Duration", duration),
     h("label", {}, "Comment", comment),
-    h("button", { type: "submit" }, "Add silence"),
+    actionButton("Add silence", () => attempt(add), { type: "submit" }),
   );
-  form.addEventListener("submit", (event) => {
-    event.preventDefault();
-    void attempt(async () => {
-      const params = {
-        labels: JSON.stringify(parseMatchers(labels.value)),
-        start: start.value && new Date(start.value).toISOString(),
-        duration: duration.value.trim(),
-        comment: comment.value,
-      };
-      await postJson(buildUrl(`${PATH}/add`, params), page.signal);
-      labels.value = start.value = comment.value = "";
-      await onChange();
-    });
-  });
   void attempt(refresh);
   const hint = h(
     "p",
