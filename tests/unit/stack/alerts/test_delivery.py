@@ -81,7 +81,7 @@ def test_slack_message_treats_span_data_as_text():
     assert section["text"]["type"] == "plain_text"
     shown = section["text"]["text"]
     assert message["text"] == f"{shown}\n{context['elements'][0]['text']}"
-    assert shown.startswith("Firing: A\n&lt;!channel&gt; *a* ?&amp;")
+    assert shown.startswith("Firing: A\n&lt;!channel&gt; *a* \\ud800&amp;")
     assert shown.endswith("&amp;…")
     assert len(shown) <= 3_000
     assert context["elements"][0]["text"] == f"<{PAGE}/alerts|Open in ZeroState>"
