@@ -46,3 +46,19 @@ def test_metric_is_grouped_and_its_exemplar_opens_the_trace(
     page.get_by_role("button", name="route = /b").click()
     page.get_by_role("link", name=re.compile("Exemplar")).click()
     expect(page).to_have_url(re.compile(f"/trace/{TASK_ID}"))
+
+
+def test_filter_offers_the_values_that_a_chart_omits(
+    page: Page, ui: str, stack: StackProcess
+) -> None:
+    points = [point(0, 60, 30 - n, {"tenant": f"t{n}"}) for n in range(30)]
+    httpx.post(
+        f"{stack.ready['otlp_http']}/v1/metrics",
+        content=metric_request("counter", points, name="uploads"),
+        headers={"content-type": "application/x-protobuf"},
+    ).raise_for_status()
+
+    page.goto(f"{ui}/service-metrics?name=uploads&{RANGE}")
+    page.get_by_label("Filter by").select_option("tenant")
+    page.get_by_label("Filter value").select_option(label="t29")
+    expect(page.get_by_role("figure")).to_contain_text("of 1 series")

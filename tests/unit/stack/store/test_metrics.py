@@ -7,7 +7,14 @@ from types import SimpleNamespace
 import pytest
 from opentelemetry.proto.metrics.v1.metrics_pb2 import MetricsData
 
-from kit.stack.metrics import DELTA, T0_S, metric_request, metrics_api, point
+from kit.stack.metrics import (
+    CUMULATIVE,
+    DELTA,
+    T0_S,
+    metric_request,
+    metrics_api,
+    point,
+)
 from zerostate.stack.bounds import StoreBounds
 from zerostate.stack.store import DurableStore
 from zerostate.stack.store.factory import damaged_files
@@ -97,6 +104,47 @@ def test_points_that_collide_after_redaction_are_added(run):
         assert await api.values("increase", 1) == [2]
         assert await api.values("count", 1, name="h") == [2]
         assert await api.values("p50", 1, name="e") == [4]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("temporality", [DELTA, CUMULATIVE])
+@pytest.mark.parametrize("start_s", [0.5, 59, 121])
+def test_rate_of_a_script_is_averaged_over_its_minute(run, start_s, temporality):
+    async def scenario(metrics, api, clock):
+        points = [point(start_s, start_s + 0.000_17, 42)]
+        await metrics.write_protobuf(metric_request("counter", points, temporality))
+        for _ in "now", "later":
+            rates = await api.values("rate")
+            assert list(filter(None, rates)) == pytest.approx([0.7])
+            clock.advance(3_600)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("exports_s", [[2], [1, 2, 3, 4], [60, 60.01, 60.02]], ids=str)
+def test_rate_of_a_cron_job_has_no_spike_at_either_end(run, exports_s):
+    points = [
+        point(start_s, start_s + at_s, 42 * (at_s == exports_s[-1]))
+        for start_s in (0, 300, 600)
+        for at_s in exports_s
+    ]
+
+    async def scenario(metrics, api, clock):
+        clock.advance(3_600)
+        await metrics.write_protobuf(metric_request("counter", points))
+        rates = await api.values("rate", 15)
+        assert list(filter(None, rates)) == pytest.approx([0.7] * 3)
+
+    run(scenario)
+
+
+def test_chart_names_the_values_of_the_omitted_groups(run):
+    async def scenario(metrics, api, clock):
+        points = [point(0, 60, 30 - n, {"route": f"/{n}"}) for n in range(30)]
+        await metrics.write_protobuf(metric_request("counter", points))
+        chart = await api.chart(groupBy="route")
+        assert chart["omittedValues"] == [f"/{n}" for n in range(20, 30)]
 
     run(scenario)
 

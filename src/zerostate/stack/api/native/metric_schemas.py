@@ -54,3 +54,4 @@ class MetricChart(TypedDict):
     statistic: NotRequired[str]
     attributes: NotRequired[Sequence[str]]
     omittedGroups: NotRequired[int]
+    omittedValues: NotRequired[list[str]]

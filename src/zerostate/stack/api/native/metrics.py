@@ -169,8 +169,11 @@ def _chart_response(
             "statistic": _default_statistic(chart),
             "attributes": chart.keys,
             "groups": [_group(query, group) for group in chart.groups],
-            "omittedGroups": chart.omitted_groups,
+            "omittedGroups": len(chart.omitted),
         }
+        if chart.omitted and len(query.group_by) == 1:
+            # The limit on the series of a chart also limits these.
+            content["omittedValues"] = [v for [v] in chart.omitted if v is not None]
     return json_response(content)
 
 

@@ -82,13 +82,14 @@ class Chart:
 
     Attributes:
         keys: The data point attributes, and the resource attributes that vary.
+        omitted: The labels of the smaller groups.
     """
 
     kind: Kind
     unit: str
     keys: Sequence[str]
     groups: Sequence[Group]
-    omitted_groups: int
+    omitted: Sequence[Labels]
     warnings: Sequence[str] = ()
 
 
@@ -110,7 +111,7 @@ def evaluate(query: ChartQuery, samples: Samples, now_ns: int) -> Chart | None:
     warnings = {text for of in loaded if not len(of.times) for text in of.warnings}
     streams = [stream for stream in loaded if len(stream.times)]
     if not streams:
-        return Chart(kind, unit, _keys(loaded), [], 0, sorted(warnings))
+        return Chart(kind, unit, _keys(loaded), [], [], sorted(warnings))
     intervals = sorted(stream.interval_ns for stream in streams if stream.interval_ns)
     interval_ns = intervals[len(intervals) // 2] if intervals else 0
     for stream in streams:
@@ -140,7 +141,7 @@ def evaluate(query: ChartQuery, samples: Samples, now_ns: int) -> Chart | None:
         group.exemplars = _exemplars(samples.exemplars, members[group.labels], edges)
         warnings |= group.warnings
     warnings.update(*(of.warnings for group in members.values() for of in group))
-    omitted = len(ranked) - len(groups)
+    omitted = ranked[MAX_GROUPS:]
     return Chart(kind, unit, _keys(streams), groups, omitted, sorted(warnings))
 
 

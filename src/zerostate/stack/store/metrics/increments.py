@@ -6,11 +6,17 @@ import numpy as np
 import numpy.typing as npt
 
 from zerostate.stack.store.metrics.buckets import Floats, Integers, Mask
-from zerostate.stack.store.metrics.streams import SAME_EXPORT_NS
+from zerostate.stack.store.metrics.streams import DEFAULT_INTERVAL_NS, SAME_EXPORT_NS
 from zerostate.units import NS_PER_S
 
 EXPORT: Final = np.dtype([("start_ns", np.int64), ("time_ns", np.int64)])
 """An export of a process, which its start time identifies."""
+
+_MIN_REGULAR_RATIO: Final = 0.4
+"""An interval that is shorter, relative to the usual one, ends with the flush at an exit."""
+
+_MIN_COVERED_RATIO: Final = 0.9
+"""The part of a period that regular exports cover, allowing for their jitter."""
 
 
 class Increments(NamedTuple):
@@ -25,6 +31,21 @@ class Increments(NamedTuple):
     starts_ns: Integers
     ends_ns: Integers
     amounts: Floats
+
+    def is_steady(self, start_ns: int, end_ns: int) -> bool:
+        """Return whether regular exports cover a period, which does not end with an exit."""
+        lengths = self.ends_ns - self.starts_ns
+        if not len(lengths):
+            return False
+        # The median by time, which several flushes in quick succession do not affect.
+        ordered = np.sort(lengths)
+        usual_ns = ordered[ordered.cumsum().searchsorted(ordered.sum() / 2)]
+        is_regular = lengths >= _MIN_REGULAR_RATIO * min(usual_ns, DEFAULT_INTERVAL_NS)
+        if not is_regular[self.ends_ns.argmax()] and self.ends_ns.max() <= end_ns:
+            return False
+        starts, ends = self.starts_ns[is_regular], self.ends_ns[is_regular]
+        covered = ends.clip(start_ns, end_ns) - starts.clip(start_ns, end_ns)
+        return bool(covered.sum() >= _MIN_COVERED_RATIO * (end_ns - start_ns))
 
 
 def delta_increments(

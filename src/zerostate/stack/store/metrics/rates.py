@@ -36,6 +36,8 @@ from zerostate.units import NS_PER_S
 
 QUANTILES: Final = {"p50": 0.5, "p90": 0.9, "p95": 0.95, "p99": 0.99}
 
+_MIN_AVERAGED_NS: Final = 60 * NS_PER_S
+
 _WIDE_BUCKETS: Final = (
     "the histogram's buckets are too wide for its values, so percentiles are only limits "
     "derived from the average; use bucket bounds that suit the unit, or an exponential "
@@ -62,9 +64,13 @@ class Rates:
         first_ns = min((entry.starts_ns.min() for entry in known), default=0)
         last_ns = max((entry.ends_ns.max() for entry in known), default=0)
         # A total that lacks some of the instances would dip at either end.
-        first_ns = max([first_ns, *self._first_reports(data_from_ns)])
-        last_ns = min([last_ns, *_last_reports(streams, now_ns)])
-        self._edges = edges.clip(first_ns, max(first_ns, last_ns))
+        baselines = list(self._first_reports(data_from_ns))
+        first_ns = max([first_ns, *baselines])
+        last_ns = max(first_ns, min([last_ns, *_last_reports(streams, now_ns)]))
+        self._has_baseline = bool(baselines)
+        self._extent_ns = int(first_ns), int(last_ns)
+        self._whole_edges, self._now_ns = edges, now_ns
+        self._edges = edges.clip(first_ns, last_ns)
 
     def _first_reports(self, data_from_ns: int) -> Iterator[int]:
         """Yield the baselines of the processes that already ran when the data begins."""
@@ -89,16 +95,16 @@ class Rates:
         return float(np.abs(totals).sum()) if has_data else None
 
     def group(self, labels: Labels, streams: Sequence[Stream]) -> Group:
-        covered_s = np.diff(self._edges) / NS_PER_S
-        totals = np.zeros((len(covered_s), 2 if self._is_histogram else 1))
+        covered_ns = np.diff(self._edges)
+        totals = np.zeros((len(covered_ns), 2 if self._is_histogram else 1))
         # A delta series is not exported while it is idle.
-        has_data = (covered_s > 0) & any(stream.series.is_delta for stream in streams)
+        has_data = (covered_ns > 0) & any(stream.series.is_delta for stream in streams)
         for stream in streams:
             overlaps = Overlaps.of(self._counts[stream], self._edges)
             overlaps.add_to(totals, self._counts[stream].amounts)
             has_data[overlaps.steps] = True
         totals[~has_data] = np.nan
-        count, rate = totals[:, 0], totals[:, 0] / covered_s
+        count, rate = totals[:, 0], totals[:, 0] / self._durations_s(streams)
         if not self._is_histogram:
             return Group(labels, len(streams), {"rate": rate, "increase": count})
         statistics = {"avg": totals[:, 1] / count, "rate": rate, "count": count}
@@ -106,6 +112,29 @@ class Rates:
         group = Group(labels, len(streams), statistics)
         self._add_quantiles(group, streams)
         return group
+
+    def _durations_s(self, streams: Sequence[Stream]) -> Floats:
+        """Return the time over which the increase of each step is averaged.
+
+        The data may begin or end within a step. A steady process presumably also ran in
+        the rest of it, which is therefore left out. A short job did not.
+        """
+        edges, (first_ns, last_ns) = self._whole_edges, self._extent_ns
+        step_ns = int(edges[1] - edges[0])
+
+        def is_steady(start_ns: int, end_ns: int) -> bool:
+            return any(self._counts[of].is_steady(start_ns, end_ns) for of in streams)
+
+        # The future does not count, but a rate over less than a minute would be a spike.
+        limits_ns = np.maximum(self._now_ns, edges[:-1] + _MIN_AVERAGED_NS)
+        starts, ends = edges[:-1], np.minimum(edges[1:], limits_ns)
+        if self._has_baseline or is_steady(first_ns, first_ns + step_ns):
+            starts = np.maximum(starts, first_ns)
+        known_from_ns = first_ns if self._has_baseline else 0
+        if is_steady(max(known_from_ns, last_ns - step_ns), last_ns):
+            ends = np.minimum(edges[1:], last_ns)
+        durations_s: Floats = (ends - starts) / NS_PER_S
+        return durations_s
 
     def _increments(self, stream: Stream, buckets: Floats | None = None) -> Increments:
         """Return increments of the value, or of a histogram's count and its sum or `buckets`."""

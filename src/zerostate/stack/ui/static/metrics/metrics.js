@@ -201,8 +201,9 @@ function filterControls(page, metric, keys, steps, onChange) {
   /** @param {string} key */
   const offerValues = (key) => {
     /** @param {MetricChart} chart */
-    const draw = ({ groups }) => {
-      const texts = groups.flatMap(({ labels }) => labels[key] ?? []);
+    const draw = ({ groups, omittedValues = [] }) => {
+      const texts = [...groups.flatMap(({ labels }) => labels[key] ?? []), ...omittedValues];
+      texts.sort(new Intl.Collator("en", { numeric: true }).compare);
       const options = [
         ["", "Select a value"],
         ...texts.map((text, at) => [String(at), displayName(text)]),
