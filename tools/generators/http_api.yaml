@@ -543,7 +543,7 @@ sections:
       query: start end since service environment
     /api/zs/metrics/chart:
       returns: MetricChart
-      summary: The `groups` of a metric, each with `values` by statistic in steps of `stepNanos` from `startTimeUnixNano`, and `exemplars`. `lowerBounds` lists the steps in which a percentile exceeds the buckets.
+      summary: The `groups` of a metric, each with `values` by statistic in steps of `stepNanos` from `startTimeUnixNano`, and `exemplars`. `lowerBounds` lists the steps in which a percentile exceeds the buckets. With one `groupBy`, `omittedValues` has its values in the omitted groups.
       query: service! name! start end since step@metrics environment groupBy attributes kind@metrics unit
     /api/zs/alerts:
       returns: AlertStatus
@@ -556,7 +556,7 @@ sections:
       summary: The active `silences`, and the `pending` ones if there are any. A deletion empties their `labels` and `comment`; they keep working.
       returns: SilenceList
     /api/zs/triage/silences/add:
-      summary: Adds a silence, which mutes notifications.
+      summary: Adds a silence, which mutes notifications. It has a `hint` while it can match no known notification.
       query: labels! duration! start@silence comment
       returns: Silence
     /api/zs/triage/silences/{silence_id}/expire:

@@ -69,7 +69,7 @@ def endpoints() -> dict[str, Json]:
         status_route(stub, stub, stub),
         ImportApi(stub).route(),
         *DestinationsApi(stub).routes(),
-        *SilencesApi(stub).routes(),
+        *SilencesApi(stub, stub).routes(),
         *DeletionsApi(stub, stub, stub, stub).routes(),
         *pipeline_stats_routes(stub, stub, stub),
         *PrometheusApi(stub).routes(),

@@ -89,6 +89,25 @@ def test_silences_are_shared_by_the_view_and_the_cli(
         assert "no active silences" in capsys.readouterr().err
 
 
+def test_silence_that_matches_nothing_has_a_hint_in_the_view_and_the_cli(
+    page: Page, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    rules = tmp_path / "alerts.yaml"
+    rules.write_text(RULES)
+    with StackProcess(tmp_path / "data", "--alerts", str(rules)) as stack:
+        assert _alerts("silence", "service=a,b", "--url", stack.ready["ui"]) == 0
+        assert "matches nothing so far" in capsys.readouterr().err
+        page.goto(f"{stack.ready['ui']}/alerts")
+        card = page.get_by_test_id("silences")
+        card.get_by_label("Labels").fill("service=a,b")
+        card.get_by_label("Labels").press("Enter")
+        expect(card.get_by_role("alert")).to_contain_text("would match nothing")
+        card.get_by_label("Labels").fill("servce=mail")
+        card.get_by_label("Labels").press("Enter")
+        expect(card).to_contain_text("Did you mean 'service'?")
+        page.goto("about:blank")
+
+
 def test_link_of_an_alert_leads_to_its_traces_without_the_rule(
     phone: Page, ui: str
 ) -> None:

@@ -53,7 +53,8 @@ class Notifier:
         api = AlertsApi(
             self.alerting, reader, lambda: 0, self.clock, self.analyses.queues
         )
-        app = Starlette(routes=[*SilencesApi(silences).routes(), *api.routes()])
+        silences_api = SilencesApi(silences, self.alerting.watched)
+        app = Starlette(routes=[*silences_api.routes(), *api.routes()])
         guard = AccessGuard(
             app, host="127.0.0.1", audit=AuditLog(self.directory / "audit")
         )

@@ -112,7 +112,7 @@ async def add_silence(
     if as_json:
         print_json(silence)
     else:
-        print_text(_silence_table([silence]))
+        _print_silences([silence])
     return EXIT_OK
 
 
@@ -159,13 +159,13 @@ async def list_silences(expire: str | None, *, url: str, as_json: bool) -> int:
     if as_json:
         print_json(body)
     elif silences := body["silences"] + body.get("pending", []):
-        print_text(_silence_table(silences))
+        _print_silences(silences)
     else:
         print_notes(["no active silences"])
     return EXIT_OK
 
 
-def _silence_table(silences: list[Silence]) -> Iterator[str]:
+def _print_silences(silences: list[Silence]) -> None:
     rows = [("ID", "STATE", "FROM", "UNTIL", "LABELS", "COMMENT")]
     for each in silences:
         start = local_time(dt.datetime.fromisoformat(each["startsAt"]))
@@ -181,7 +181,8 @@ def _silence_table(silences: list[Silence]) -> Iterator[str]:
                 one_line(each["comment"]),
             )
         )
-    return columns(rows)
+    print_text(columns(rows))
+    print_notes(f"{each['id']}: {each['hint']}" for each in silences if "hint" in each)
 
 
 async def fetch_alerts(query: QueryClient) -> AlertStatus:

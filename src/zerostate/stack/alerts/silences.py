@@ -16,6 +16,8 @@ from zerostate.stack.alerts.label_hashes import (
     silence_hashes,
 )
 from zerostate.stack.alerts.notifications import format_time
+from zerostate.stack.alerts.rules import RulesFile
+from zerostate.stack.alerts.silence_hints import mismatch_hint
 from zerostate.stack.triage.store import Section, TriageEntry, TriageStore
 from zerostate.trace_analysis.labels.service_directory import ServiceDirectory
 from zerostate.units import NS_PER_S
@@ -58,6 +60,10 @@ class Silences:
         ]
         hashes = silence_hashes(pairs)
         return any(hashes.issuperset(entry.hashes) for entry in active.values())
+
+    def hint(self, labels: Mapping[str, str], rules: RulesFile) -> str:
+        """Return why a silence with `labels` matches nothing, or an empty string."""
+        return mismatch_hint(labels, [e for _, e in rules.rules()], self._services())
 
     def active(self) -> Section:
         now_ns = self._clock.wall_ns()

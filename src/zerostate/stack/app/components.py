@@ -284,5 +284,5 @@ class Components:
             *self._prometheus.routes(),
             *self._deletion_routes,
             *DestinationsApi(self._alerting).routes(),
-            *SilencesApi(self._silences).routes(),
+            *SilencesApi(self._silences, self._alerting.watched).routes(),
         ]

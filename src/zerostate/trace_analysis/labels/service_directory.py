@@ -49,6 +49,15 @@ class ServiceDirectory:
             self._by_spelling[each.name].append(each)
             self._by_spelling[qualified_name(each.name, each.namespace)].append(each)
 
+    @property
+    def names(self) -> set[str]:
+        """The plain and the qualified names."""
+        return set(self._by_spelling)
+
+    @property
+    def environments(self) -> set[str]:
+        return {environment for environment, _ in self._by_stored_name}
+
     def extended(self, lifetimes: Iterable[Lifetime]) -> "ServiceDirectory":
         return ServiceDirectory(
             [*self._by_stored_name.values(), *lifetimes], self.peers

@@ -251,6 +251,7 @@ class Silence(TypedDict):
     startsAt: str
     endsAt: str
     state: NotRequired[Literal["active", "pending"]]
+    hint: NotRequired[str]
 
 
 class SilenceList(TypedDict):

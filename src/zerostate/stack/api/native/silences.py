@@ -12,6 +12,7 @@ from zerostate.errors import InvalidQueryError
 from zerostate.stack.access.audit import record_triage
 from zerostate.stack.alerts.notifications import format_time
 from zerostate.stack.alerts.silences import Silences
+from zerostate.stack.alerts.watched_file import WatchedRules
 from zerostate.stack.api.native.schemas import Silence, SilenceList
 from zerostate.stack.api.params import get_param, parse_duration_ns
 from zerostate.stack.api.responses import json_response, v3_errors
@@ -27,7 +28,8 @@ MAX_TEXT_CHARACTERS: Final = 2_000
 
 @final
 class SilencesApi:
-    def __init__(self, silences: Silences) -> None:
+    def __init__(self, silences: Silences, watched: WatchedRules) -> None:
+        self._watched = watched
         self._silences = silences
 
     def routes(self) -> list[BaseRoute]:
@@ -48,11 +50,11 @@ class SilencesApi:
         entries = self._silences.unexpired().items()
         for key, entry in sorted(entries, key=lambda e: e[1].until_ns):
             if key in active:
-                body["silences"].append(_json(key, entry, is_pending=False))
+                body["silences"].append(self._json(key, entry, is_pending=False))
             else:
                 # Clients treat everything in `silences` as active.
                 body.setdefault("pending", []).append(
-                    _json(key, entry, is_pending=True)
+                    self._json(key, entry, is_pending=True)
                 )
         return json_response(body)
 
@@ -80,7 +82,9 @@ class SilencesApi:
         key, entry = await self._silences.add(
             labels, duration_ns, text, audit, start_ns
         )
-        return json_response(_json(key, entry, is_pending=entry.state == "pending"))
+        return json_response(
+            self._json(key, entry, is_pending=entry.state == "pending")
+        )
 
     async def _expire(self, request: Request) -> Response:
         key = request.path_params["silence_id"]
@@ -88,6 +92,19 @@ class SilencesApi:
             key, lambda: record_triage(request.scope, silence=key, state="expired")
         )
         return await self._list(request)
+
+    def _json(self, key: str, entry: TriageEntry, *, is_pending: bool) -> Silence:
+        silence: Silence = {
+            "id": key,
+            "labels": json.loads(entry.text.get("labels", "{}")),
+            "comment": entry.text.get("comment", ""),
+            "startsAt": format_time(entry.at_ns),
+            "endsAt": format_time(entry.until_ns),
+            "state": "pending" if is_pending else "active",
+        }
+        if hint := self._silences.hint(silence["labels"], self._watched.rules):
+            silence["hint"] = hint
+        return silence
 
 
 def _parse_labels(text: str) -> dict[str, str]:
@@ -101,14 +118,3 @@ def _parse_labels(text: str) -> dict[str, str]:
             'empty values, such as {"service": "shop"}'
         )
     return labels
-
-
-def _json(key: str, entry: TriageEntry, *, is_pending: bool) -> Silence:
-    return {
-        "id": key,
-        "labels": json.loads(entry.text.get("labels", "{}")),
-        "comment": entry.text.get("comment", ""),
-        "startsAt": format_time(entry.at_ns),
-        "endsAt": format_time(entry.until_ns),
-        "state": "pending" if is_pending else "active",
-    }

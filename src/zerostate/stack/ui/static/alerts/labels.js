@@ -128,7 +128,7 @@ export function parseMatchers(text) {
   const labels = Object.fromEntries(pairs);
   if (text.replace(pair, "") || Object.keys(labels).length < pairs.length)
     throw new Error(
-      'Expected different labels with exact values, such as service=shop name="GET /cart".',
+      'Expected different labels with exact values, such as service=shop name="GET /cart". A list of values would match nothing, so add one silence for each.',
     );
   return labels;
 }

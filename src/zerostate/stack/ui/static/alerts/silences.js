@@ -32,7 +32,7 @@ export function silencesCard(page, onChange) {
     /** @type {SilenceList} */
     const { silences: active, pending = [] } = await getJson(PATH, page.signal);
     const silences = [...active, ...pending];
-    const ids = silences.map(({ id, state }) => `${id} ${state}`).join();
+    const ids = silences.map(({ id, state, hint }) => `${id} ${state} ${hint}`).join();
     if (list.dataset.ids !== ids) list.replaceChildren(...silences.map(item));
     list.dataset.ids = ids;
   };
@@ -70,6 +70,8 @@ export function silencesCard(page, onChange) {
         until,
         expire,
       ),
+      silence.hint &&
+        h("div", { class: "alert-warning", role: "status" }, untrustedText(silence.hint)),
     );
   };
   const add = async () => {
