@@ -551,7 +551,7 @@ sections:
       query: start end since service environment
     /api/zs/metrics/chart:
       returns: MetricChart
-      summary: The `groups` of a metric, each with `values` by statistic in steps of `stepNanos` from `startTimeUnixNano`, and `exemplars`. `lowerBounds` lists the steps in which a percentile exceeds the buckets.
+      summary: The `groups` of a metric, each with `values` by statistic in steps of `stepNanos` from `startTimeUnixNano`, and `exemplars`. `lowerBounds` lists the steps in which a percentile exceeds the buckets. With one `groupBy`, `omittedValues` has its values in the omitted groups.
       query: service! name! start end since step@metrics environment groupBy attributes kind@metrics unit
     /api/zs/alerts:
       returns: AlertStatus
@@ -564,7 +564,7 @@ sections:
       summary: The active `silences`, and the `pending` ones if there are any. A deletion empties their `labels` and `comment`; they keep working.
       returns: SilenceList
     /api/zs/triage/silences/add:
-      summary: Adds a silence, which mutes notifications.
+      summary: Adds a silence, which mutes notifications. It has a `hint` while it can match no known notification.
       query: labels! duration! start@silence comment
       returns: Silence
     /api/zs/triage/silences/{silence_id}/expire:
@@ -577,7 +577,7 @@ sections:
       summary: The `destinations` of notifications, without their addresses. `denial` is the reason why this client cannot change them.
       returns: DestinationList
     /api/zs/destinations/test:
-      summary: Sends a test message to the `address` in the body. Its `kind` (`slack`, `discord`, `teams` or `ntfy`) is optional for the public services. A delivery that failed has a `problem`.
+      summary: Sends a test message to the `address` in the body. Its `kind` (`slack`, `discord`, `teams`, `ntfy` or `webhook`) is optional for the public services. A delivery that failed has a `problem`.
       body: [application/json]
       returns: TestedDestination
     /api/zs/destinations/add:

@@ -252,6 +252,7 @@ class Silence(TypedDict):
     startsAt: str
     endsAt: str
     state: NotRequired[Literal["active", "pending"]]
+    hint: NotRequired[str]
 
 
 class SilenceList(TypedDict):
