@@ -57,7 +57,7 @@ def test_incident_is_acknowledged_and_silenced_and_both_are_undone(
     phone.get_by_role("button", name="Acknowledge").click()
     expect(states).to_contain_text("Acknowledged by anonymous")
     phone.get_by_label("Duration of the silence").select_option("7d")
-    phone.get_by_role("button", name="Silence").click()
+    phone.get_by_role("button", name="Silence").dblclick()
     expect(states).to_contain_text("Silenced until")
     [silence] = httpx.get(f"{url}/api/zs/triage/silences").json()["silences"]
     assert silence["labels"] == {"id": incident["id"]}

@@ -3,6 +3,7 @@
 
 /** @import { Incident, SentNotification, Silence, SilenceList } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
+import { actionButton } from "../base/action_button.js";
 import { getJson, postJson } from "../base/api.js";
 import { h, untrustedText } from "../base/dom.js";
 import { card } from "../base/page.js";
@@ -38,7 +39,7 @@ export function actionBar(page, incident) {
     postJson(`/api/zs/triage/incidents/${incident.id}/${action}`, page.signal);
   /** @type {(label: string, action: () => unknown, className?: string) => HTMLButtonElement} */
   const button = (label, action, className) =>
-    h("button", { type: "button", class: className, onclick: () => void attempt(action) }, label);
+    actionButton(label, () => attempt(action), { class: className });
   /** @param {() => unknown} action */
   const attempt = async (action) => {
     problem.textContent = "";
