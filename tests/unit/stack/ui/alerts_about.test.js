@@ -44,6 +44,7 @@ test("a queue rule has an exact count or a duration, and no search", () => {
   assert.equal(valueFormat(rule('queue_oldest_seconds{queue="a"} > 5m'))(300), "5 min");
   assert.ok(measuresQueues(rule("queue_waiting > 100")));
   assert.ok(!measuresQueues({ ...RULE, traceql: "{ }" }));
+  assert.ok(!measuresQueues({ ...rule("log_records > 0"), logFilters: {} }));
 });
 
 test("condition formats the operator, threshold and pending period", () => {

@@ -177,6 +177,25 @@ function ruleCard(rule, details, nowMs) {
 }
 
 /**
+ * Return the address and the text of the link to what an alert measures.
+ *
+ * @param {RuleStatus} rule
+ * @param {AlertInstance} alert
+ * @param {number} nowMs
+ */
+function evidenceOf(rule, alert, nowMs) {
+  const range = rangeParams(alertRange(rule, alert, nowMs));
+  if (rule.logFilters) return [buildUrl("/logs", { ...rule.logFilters, ...range }), "View logs"];
+  if (measuresQueues(rule))
+    return [buildUrl("/queues", { words: alert.labels.queue }), "View queue"];
+  if (rule.spans === "running" || rule.spans === "abandoned") {
+    const service = alert.labels["resource.service.name"];
+    return [buildUrl("/running", { state: rule.spans, service }), "View traces"];
+  }
+  return [buildUrl("/search", { traceql: alert.traceql, ...range }), "View traces"];
+}
+
+/**
  * @param {RuleStatus} rule
  * @param {AlertInstance} alert
  * @param {number} nowMs
@@ -188,14 +207,7 @@ function alertItem(rule, alert, nowMs) {
     alert.state === "resolved" && alert.firedAt
       ? `When it fired ${stateAge("resolved", alert.firedAt, nowMs)}: `
       : "";
-  const traces =
-    rule.spans === "running" || rule.spans === "abandoned"
-      ? buildUrl("/running", { state: rule.spans, service: alert.labels["resource.service.name"] })
-      : buildUrl("/search", {
-          traceql: alert.traceql,
-          ...rangeParams(alertRange(rule, alert, nowMs)),
-        });
-  const queue = buildUrl("/queues", { words: alert.labels.queue });
+  const [href, action] = evidenceOf(rule, alert, nowMs);
   return h(
     "li",
     {},
@@ -211,9 +223,7 @@ function alertItem(rule, alert, nowMs) {
         `${alert.state === "resolved" ? "Last value" : "Current value"} ${alert.annotations.estimated === "true" ? "~" : ""}${valueFormat(rule)(alert.value)}`,
       ),
       h("span", {}, stateAge(alert.state, alert.since, nowMs)),
-      measuresQueues(rule)
-        ? h("a", { href: queue, "data-nav": true }, "View queue")
-        : h("a", { href: traces, "data-nav": true }, "View traces"),
+      h("a", { href, "data-nav": true }, action),
       alert.silenced && h("span", { class: "mark quiet" }, "Silenced"),
     ),
   );

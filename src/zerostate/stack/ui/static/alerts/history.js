@@ -85,8 +85,10 @@ function chart(page, rule, points) {
  * @param {number} toMs
  */
 function evidenceUrl(rule, fromMs, toMs) {
-  return buildUrl(measuresQueues(rule) ? "/queues" : "/search", {
+  const path = rule.logFilters ? "/logs" : measuresQueues(rule) ? "/queues" : "/search";
+  return buildUrl(path, {
     traceql: rule.traceql,
+    ...rule.logFilters,
     ...rangeParams({ startMs: fromMs - rule.rangeSeconds * 1000, endMs: toMs, lookback: "" }),
   });
 }

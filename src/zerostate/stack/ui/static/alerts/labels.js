@@ -46,8 +46,8 @@ export function valueFormat({ expr }) {
  *
  * @param {RuleStatus} rule
  */
-export function measuresQueues({ traceql }) {
-  return traceql === "";
+export function measuresQueues({ traceql, logFilters }) {
+  return traceql === "" && !logFilters;
 }
 
 /**

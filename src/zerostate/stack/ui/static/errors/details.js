@@ -4,6 +4,7 @@
 /** @import { Comparison, ErrorGroup, ErrorGroups } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { TimeRange } from "../base/timerange.js" */
+import { actionButton } from "../base/action_button.js";
 import { getJson, postJson } from "../base/api.js";
 import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { dateTime, number, percent, shortId } from "../base/format.js";
@@ -123,7 +124,7 @@ const link = (href, label) => h("a", { href, "data-nav": true }, label);
 function actions(page, scope, group, onStatus) {
   const message = h("span", { role: "status" });
   const buttons = ACTIONS.map(([status, label, title]) =>
-    h("button", { type: "button", title, onclick: () => void change(status) }, label),
+    actionButton(label, () => change(status), { title }),
   );
   const draw = () => {
     const isUnresolved = group.status === "open" || group.status === "regressed";
