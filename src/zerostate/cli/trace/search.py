@@ -38,12 +38,21 @@ MAX_NAME_CHARS: Final = 50
 
 _WORD: Final = re.compile(r'"([^"]*)"|([^\s"]+)')
 _PHRASE: Final = re.compile(r'"[^"]*"')
-_TRACEQL: Final = re.compile(
-    r"^\s*([{(]|/[/*])"  # a selector, a group or a comment at the start
-    r"|\(\s*\{"  # a selector in arithmetic
-    r"|\b(count|avg|min|max|sum)\s*\((?!\*)"  # an aggregate
-    r"|\s[=!<>][=~]?\s"  # a comparison without braces, for which the parser has an error
+_COMMENTS: Final = re.compile(r"^(\s|//.*\n|/\*(?s:.*?)\*/)*")
+_QUERY_START: Final = re.compile(
+    # A selector, possibly in arithmetic, but no JSON object or Python dictionary.
+    r"""([-+*/\d.\s(]*\(\s*)?\{(?!\s*(""\s*:|'))"""
+    # An aggregate in an expression.
+    r"|[\s(]*(count|avg|min|max|sum)\s*\([^*)]*\)\s*[-+*/=!<>]"
+    # A comparison of a field without braces, for which the parser has an error.
+    r"|((span|resource|event|trace|work)?[.:]\S+|status|name|kind|duration)"
+    r" [=!<>][=~]? \S+\s*($|&&|\|\|)"
 )
+"""Only the start decides, because error messages and SQL contain operators too."""
+
+_MAX_WORDS: Final = 16
+_MAX_WORD_CHARS: Final = 1_000
+"""The limits of TraceQL on the strings in ``contains``."""
 
 _HEADER: Final = (
     "START              ",
@@ -143,11 +152,20 @@ class TraceSummary:
 
 
 def words_to_traceql(text: str) -> str:
-    """Translate plain words and quoted phrases to TraceQL. A query is returned unchanged."""
-    words = [word for groups in _WORD.findall(text) for word in groups if word]
-    if not words or _TRACEQL.search(_PHRASE.sub('""', text)):
+    """Translate plain words and quoted phrases to TraceQL. A query is returned unchanged.
+
+    If a query cannot have all words, it has the longest.
+    """
+    found = ((phrase or word)[:_MAX_WORD_CHARS] for phrase, word in _WORD.findall(text))
+    words = list(dict.fromkeys(filter(None, found)))
+    if not words or _QUERY_START.match(_PHRASE.sub('""', _COMMENTS.sub("", text))):
         return text
-    terms = (f"contains({json.dumps(word, ensure_ascii=False)})" for word in words)
+    longest = sorted(words, key=len, reverse=True)[:_MAX_WORDS]
+    terms = (
+        f"contains({json.dumps(word, ensure_ascii=False)})"
+        for word in words
+        if word in longest
+    )
     return f"{{ {' && '.join(terms)} }}"
 
 

@@ -18,8 +18,17 @@ export const CONTAINS = "contains";
 /** The operator of a condition in parentheses, whose text is its value. */
 export const GROUP = "()";
 
-/** Distinguishes a query from plain words; explained in `cli/trace/search.py`. */
-const TRACEQL = /^\s*([{(]|\/[/*])|\(\s*\{|\b(count|avg|min|max|sum)\s*\((?!\*)|\s[=!<>][=~]?\s/;
+/** The ways in which a query starts; explained in `cli/trace/search.py`. */
+const QUERY_STARTS = [
+  /([-+*/\d.\s(]*\(\s*)?\{(?!\s*(""\s*:|'))/,
+  /[\s(]*(count|avg|min|max|sum)\s*\([^*)]*\)\s*[-+*/=!<>]/,
+  /((span|resource|event|trace|work)?[.:]\S+|status|name|kind|duration) [=!<>][=~]? \S+\s*($|&&|\|\|)/,
+];
+const COMMENTS = /^(\s|\/\/.*\n|\/\*[^]*?\*\/)*/;
+
+/** The limits of TraceQL on the strings in `contains`. */
+const MAX_WORDS = 16;
+const MAX_WORD_CHARS = 1000;
 
 const OUTCOMES = ["failed", "rejected", "succeeded"];
 
@@ -154,13 +163,19 @@ function parseContains(rest) {
 }
 
 /**
+ * Return a condition for each distinct word, or for the longest if a query cannot have them all.
+ *
  * @param {string} text Words and quoted phrases.
  * @returns {Condition[]}
  */
 export function wordConditions(text) {
-  return [...text.matchAll(/"([^"]*)"|([^\s"]+)/g)]
-    .map(([, phrase, word]) => phrase ?? word)
-    .filter(Boolean)
+  const all = [...text.matchAll(/"([^"]*)"|([^\s"]+)/g)].map(([, phrase, word]) =>
+    [...(phrase ?? word)].slice(0, MAX_WORD_CHARS).join(""),
+  );
+  const words = [...new Set(all)].filter(Boolean);
+  const longest = words.toSorted((a, b) => b.length - a.length).slice(0, MAX_WORDS);
+  return words
+    .filter((word) => longest.includes(word))
     .map((word) => ({ field: "", operator: CONTAINS, value: quoted(word) }));
 }
 
@@ -171,7 +186,8 @@ export function wordConditions(text) {
  */
 export function wordsToTraceql(text) {
   const words = wordConditions(text);
-  const isQuery = TRACEQL.test(text.replace(/"[^"]*"/g, '""'));
+  const code = text.replace(COMMENTS, "").replace(/"[^"]*"/g, '""');
+  const isQuery = QUERY_STARTS.some((start) => code.search(start) === 0);
   return isQuery || !words.length ? text : writeConditions(words);
 }
 
