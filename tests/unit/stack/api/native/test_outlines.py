@@ -66,6 +66,18 @@ def test_outline_columns():
     }
 
 
+def test_outline_lists_failures_without_an_error_status():
+    def served(number, status, **fields):
+        facts = (("http.request.method", "GET"), ("http.response.status_code", status))
+        return span(1, number, kind=SpanKind.SERVER, attributes=facts, **fields)
+
+    spans = served(1, 500), served(2, 404), served(3, 200), served(4, 500, error=True)
+
+    body = _get("1/outline", of_service("web", *spans)).json()
+
+    assert body["unmarkedFailures"] == [span_id(1).hex()]
+
+
 def test_outline_reports_clock_skew_by_host():
     page = span(1, 1, duration_ms=100)
     queries = [

@@ -4,10 +4,12 @@ from typing import Final, cast
 
 from zerostate.stack.api.native.trace.trace_schemas import OutlineSummaries, Title
 from zerostate.stack.findings.trace_findings import AnalysedTrace
-from zerostate.stack.otlp import Span, SpanKind
+from zerostate.stack.otlp import Span, SpanKind, StatusCode
 from zerostate.stack.store import Trace
+from zerostate.stack.store.evaluation.structure import TraceTree
 from zerostate.stack.store.model.standard_spans import facts_of
 from zerostate.stack.store.model.summaries import trace_title
+from zerostate.stack.traceql.syntax import Intrinsic
 from zerostate.trace_analysis.labels.span_labels import error_text, is_queue_span
 from zerostate.trace_analysis.labels.span_summary import (
     MAX_SUMMARY_CHARS,
@@ -22,6 +24,7 @@ from zerostate.trace_analysis.reading.tables.conventions import (
     MODEL,
     QUEUE_WAIT_S,
 )
+from zerostate.trace_analysis.reading.work import WorkOutcome
 from zerostate.trace_analysis.timing.profiles import PROFILE_EVENT
 from zerostate.units import NS_PER_S
 
@@ -78,6 +81,7 @@ def summary_fields(trace: Trace) -> OutlineSummaries:
         "hasQueueSpans": has_queue_spans,
         "isPartial": analysed.is_partial,
         "profiledSpanIds": [span.span_id.hex() for span in spans if _has_profile(span)],
+        "unmarkedFailures": _unmarked_failures(trace),
     }
     if title:
         fields["title"] = cast("Title", title._asdict())
@@ -89,6 +93,17 @@ def summary_fields(trace: Trace) -> OutlineSummaries:
             "text": tokens_text(usage[1:], ", "),
         }
     return cast("OutlineSummaries", {name: v for name, v in fields.items() if v})
+
+
+def _unmarked_failures(trace: Trace) -> list[str]:
+    """Return the ids of the spans that have failed without an error status."""
+    tree = TraceTree(trace)
+    return [
+        row.span.span_id.hex()
+        for row in tree.spans
+        if row.span.status.code != StatusCode.ERROR
+        and tree.inferred(Intrinsic.OUTCOME, row.span) == WorkOutcome.FAILED
+    ]
 
 
 def _has_profile(span: Span) -> bool:

@@ -45,6 +45,7 @@ class OutlineSummaries(TypedDict, total=False):
     hasQueueSpans: bool
     isPartial: bool
     profiledSpanIds: list[str]
+    unmarkedFailures: list[str]
     tokens: TokenUsage
     summariesOmitted: bool
 

@@ -188,6 +188,7 @@ function marks(summary) {
     : { class: "mark quiet", title: "Spans failed, but the request did not" };
   if (summary.errorSpanCount > 0)
     badges.push(h("span", look, plural(summary.errorSpanCount, "error")));
+  else if (hasFailed(summary)) badges.push(h("span", look, "failed"));
   if (summary.isPartial) {
     const title = "Not sampled, so it has only the failed or slow work";
     badges.push(h("span", { class: "mark quiet", title }, "partial"));

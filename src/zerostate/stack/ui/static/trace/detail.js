@@ -177,7 +177,8 @@ function facts({ trace, span, path }, onSelect) {
     list.append(h("dt", {}, term), h("dd", {}, ...value));
   add("Service", untrustedText(span.service));
   add("Kind", span.kind);
-  add("Status", h("span", { class: span.status === "ERROR" ? "mark error" : "" }, span.status));
+  const status = span.isUnmarked ? "Failed, without an error status" : span.status;
+  add("Status", h("span", { class: span.status === "ERROR" ? "mark error" : "" }, status));
   add(
     "Start",
     `+${duration(span.offsetNs)}`,

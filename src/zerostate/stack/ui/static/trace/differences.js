@@ -111,9 +111,8 @@ export function defaultBaseline(others, services) {
       summary.services.length === services.size &&
       summary.services.every(({ name }) => services.has(name)),
   );
-  const [among = []] = [same.filter((summary) => !summary.errorSpanCount), same, others].filter(
-    (group) => group.length,
-  );
+  const healthy = same.filter(({ errorSpanCount, title }) => !errorSpanCount && !title?.failed);
+  const [among = []] = [healthy, same, others].filter((group) => group.length);
   return among[among.length >> 1];
 }
 

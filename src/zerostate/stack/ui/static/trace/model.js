@@ -21,6 +21,7 @@ const ID_DIGITS = 16;
  * @property {string} service
  * @property {string} kind
  * @property {"UNSET" | "OK" | "ERROR"} status
+ * @property {boolean} isUnmarked Whether "ERROR" was inferred, as from HTTP 500, and not recorded.
  * @property {SpanState | "unfinished" | ""} state Empty for a span that was exported with its end. Otherwise the duration is the elapsed time.
  * @property {number} offsetNs Since the trace's start.
  * @property {number} durationNs
@@ -151,6 +152,7 @@ export function rawStartNs(trace, span) {
  */
 function readSpans(outline, isUnadjusted) {
   const ids = idsOf(outline.spanIds);
+  const unmarked = new Set(outline.unmarkedFailures);
   return ids.map((spanId, at) => {
     const parent = outline.parent[at];
     const clockOffsetNs = outline.clockOffset[at] ?? 0;
@@ -164,7 +166,8 @@ function readSpans(outline, isUnadjusted) {
       summary: outline.summaries?.[spanId] ?? "",
       service: outline.services[outline.service[at]],
       kind: kindName(outline.kind[at]),
-      status: statusName({ code: outline.status[at] }),
+      status: unmarked.has(spanId) ? "ERROR" : statusName({ code: outline.status[at] }),
+      isUnmarked: unmarked.has(spanId),
       state: outline.states?.[at] ?? (outline.unfinishedNs?.[at] ? "unfinished" : ""),
       offsetNs: outline.start[at] + (isUnadjusted ? 0 : clockOffsetNs),
       durationNs: outline.unfinishedNs?.[at] ?? outline.duration[at],
