@@ -386,7 +386,7 @@ sections:
       returns: RunningList
     /api/zs/traces/{trace_id}/outline:
       returns: Outline
-      summary: The spans of a trace without attributes, as one array per field. `unshared` lists the missing parents that a peer does not share.
+      summary: The spans of a trace without attributes, as one array per field. `unshared` lists the missing parents that a peer does not share, and `unmarkedFailures` the spans that have [failed](requests.md#outcomes) without an error status.
     /api/zs/traces/{trace_id}/conversation:
       returns: Conversation
       summary: The GenAI `calls` of a trace, or of its span `spanId`, with the `input` and `output` messages from attributes, events and log records. It is `truncated` beyond 10,000 log records.
@@ -523,7 +523,7 @@ sections:
       summary: The `mean` self time in µs of up to 30 `sampledSpans`, drawn from the whole range. For any query but a single span filter, they are spread over the newest 1,000 matches.
       query: start end since q
     /api/zs/logs:
-      summary: Matching `logs` as OTLP JSON records; paginated.
+      summary: Matching `logs` as OTLP JSON records; paginated. `bodyMessage` has up to 500 characters of the message in a structured body.
       query: start end since service environment words exclude logger severity attributes traceId spanId order arrivedAfter arrivedUntil limit@logs pageToken
       returns: Logs
     /api/zs/logs/volume:
@@ -536,7 +536,7 @@ sections:
       returns: SurroundingLogs
     /api/zs/logs/services:
       returns: LogServices
-      summary: The `services` that have logs.
+      summary: The `services` that have logs, also as `namespace/name` where the names of recently traced services collide.
     /api/zs/metrics:
       returns: MetricList
       summary: The OTLP `metrics` with data points in the range, their `services` and `environments`, and the `runtime` charts of `service`.

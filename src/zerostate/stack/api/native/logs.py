@@ -12,6 +12,7 @@ from starlette.routing import BaseRoute, Route
 
 from zerostate.clock import Clock, SystemClock
 from zerostate.errors import InvalidQueryError, TraceNotFoundError
+from zerostate.stack.api.jaeger.summaries import service_names_around
 from zerostate.stack.api.native.schemas import Logs, LogServices, LogVolume
 from zerostate.stack.api.params import (
     check_tags,
@@ -40,9 +41,15 @@ from zerostate.stack.store.log_context import (
     find_context,
     log_id,
 )
-from zerostate.stack.store.model.log_field_values import field_values
+from zerostate.stack.store.model.log_field_values import MAX_FIELD_CHARS, field_values
+from zerostate.stack.store.model.log_reading import fields_of
 from zerostate.stack.store.model.log_templates import fill_template
 from zerostate.stack.store.model.records import END_OF_TIME_NS
+from zerostate.stack.store.model.service_identity import plain_names
+from zerostate.stack.traceql.tags import TagCondition
+from zerostate.trace_analysis.reading.log_fields import encodable
+from zerostate.trace_analysis.reading.log_messages import message_field
+from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
 
 MAX_LOGS: Final = 1_000
 
@@ -147,13 +154,34 @@ class LogsApi:
     async def _query(self, params: QueryParams) -> LogQuery:
         query = log_query(params, self._clock.wall_ns())
         query = replace(query, environment=params.get("environment", ""))
+        query = await self._in_namespace(query)
         if param := get_param(params, "traceId"):
             trace_id = await find_trace_id(self._reader, *param)
             return replace(query, trace_id=trace_id)
         return query
 
+    async def _in_namespace(self, query: LogQuery) -> LogQuery:
+        """Translate the service ``namespace/name``, unless that is a plain name."""
+        spelling = query.service or ""
+        if "/" not in spelling:
+            return query
+        known = await self._logs.services()
+        name = next((each for each in plain_names(spelling) if each in known), spelling)
+        namespace = spelling.removesuffix(name).removesuffix("/")
+        if not namespace:
+            return query
+        tag = TagCondition.from_value(NAMESPACE_KEY, namespace)
+        return replace(query, service=name, tags=(*query.tags, tag))
+
     async def _services(self, _request: Request) -> Response:
-        return json_response(LogServices(services=list(await self._logs.services())))
+        plain = set(await self._logs.services())
+        traced = await service_names_around(self._reader, [self._clock.wall_ns()])
+        qualified = {
+            shown
+            for (name, namespace), shown in traced.items()
+            if namespace and name in plain
+        }
+        return json_response(LogServices(services=sorted(plain | qualified)))
 
 
 def log_query(params: QueryParams, now_ns: int) -> LogQuery:
@@ -285,11 +313,13 @@ def log_json(stored: StoredLog) -> dict[str, object]:
     has_level = record.severity_text or severity_name(record.severity)
     level = "" if has_level else severity_name(reading.severity)
     time_ns, digest = log_id(stored)
+    stated = encodable(message_field(fields_of(record.body))[:MAX_FIELD_CHARS])
     return {
         "id": f"{time_ns}-{digest.hex()}",
         "service": origin.service_name,
         **log_record_to_json(record),
         **({"message": text} if (text := fill_template(record)) else {}),
+        **({"bodyMessage": stated} if stated else {}),
         **({"level": level} if level else {}),
         "effectiveSeverity": reading.severity,
         **({"logger": reading.logger} if reading.logger else {}),

@@ -95,6 +95,7 @@ class Log(Attributed):
     fields: NotRequired[dict[str, str]]
     body: AnyValue
     message: NotRequired[str]
+    bodyMessage: NotRequired[str]
     eventName: NotRequired[str]
     traceId: NotRequired[str]
     spanId: NotRequired[str]

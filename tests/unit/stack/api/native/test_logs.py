@@ -61,6 +61,20 @@ def test_parameters_filter_records(client, query, count):
     assert len(bodies(client.get(f"/api/zs/logs?{query}"))) == count
 
 
+@pytest.mark.parametrize(
+    ("body", "message"),
+    [('{"level": 30, "msg": "paid"}', "paid"), ('{"level": 30}', None), ("paid", None)],
+)
+def test_structured_body_has_its_message(body, message):
+    store = open_store()
+    asyncio.run(store.logs.write_protobuf(log_request(text_record(body, NOW_NS))))
+    routes = LogsApi(store.logs, store.reader, FakeClock(wall_ns=NOW_NS)).routes()
+
+    [log] = AppClient(Starlette(routes=routes)).get("/api/zs/logs").json()["logs"]
+
+    assert log.get("bodyMessage") == message
+
+
 def test_pagination_returns_every_record_once(client):
     collected, token = [], ""
     while token is not None:
