@@ -106,7 +106,7 @@ def test_user_id_leads_to_traces_errors_and_logs(page: Page, url: str) -> None:
     expect(page.locator(".results-head")).to_contain_text("60 traces")
     accessible(page)
 
-    _follow(page, "10 traces with errors")
+    _follow(page, "10 failed traces")
     expect(page.locator(".results-head")).to_contain_text("10 traces")
     page.go_back()
     _follow(page, "1 log record")

@@ -50,6 +50,12 @@ export function updateLinks(path, params) {
   revealCurrentLink();
 }
 
+/** @returns {import("./timerange.js").TimeRange} The chosen time range and environment. */
+export function chosenRange() {
+  const { range, environment } = chosen;
+  return { ...readRange(new URLSearchParams(range), Date.now()), environment };
+}
+
 /**
  * Return the URL of a view with the chosen time range and environment.
  *

@@ -11,6 +11,7 @@ import { asyncSection } from "../base/page.js";
 import { stackTrace } from "../base/stack_trace.js";
 import { buildUrl, rangeParams } from "../base/timerange.js";
 import { gapNote, getGaps } from "../services/gaps.js";
+import { viewParams } from "../services/urls.js";
 import { PREFIXES } from "./groups.js";
 import { historyList } from "./history.js";
 
@@ -39,7 +40,7 @@ export function groupDetails(page, range, group, onStatus) {
   const attributes = group.exceptionType && `exception.type="${group.exceptionType}"`;
   const search = isLogged
     ? link(
-        buildUrl("/logs", { service: group.service, attributes, ...rangeParams(range) }),
+        buildUrl("/logs", { service: group.service, attributes, ...viewParams(range) }),
         "Search for similar log records",
       )
     : link(buildUrl("/search", { traceql, ...rangeParams(range) }), "Search for similar traces");

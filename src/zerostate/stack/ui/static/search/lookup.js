@@ -4,12 +4,18 @@
 
 /** @import { TimeRange } from "../base/timerange.js" */
 import { parseTraceId } from "../base/format.js";
-import { viewUrl } from "../base/navigation.js";
-import { quoted } from "../base/queries.js";
-import { readRange } from "../base/timerange.js";
+import { chosenRange } from "../base/navigation.js";
+import { ofEnvironment, quoted } from "../base/queries.js";
 import { getExistence } from "../trace/api.js";
 import { findSpans, getFields } from "./api.js";
-import { scopedFields, wordsToTraceql } from "./conditions.js";
+import {
+  GROUP,
+  readConditions,
+  scopedFields,
+  wordsToTraceql,
+  writeConditions,
+} from "./conditions.js";
+import { environmentOf } from "./labels.js";
 import { attributeField } from "./tokens.js";
 import { PAGE_SIZE, searchUrl } from "./url_state.js";
 
@@ -33,8 +39,9 @@ const MAX_INTEGER = 2n ** 63n - 1n;
  * @param {AbortSignal} signal
  */
 export async function lookupUrl(text, signal) {
-  const range = readRange(new URL(viewUrl("/search"), location.href).searchParams, Date.now());
-  const query = (await attributeQuery(text, signal)) || wordsToTraceql(text);
+  const range = chosenRange();
+  const anywhere = (await attributeQuery(text, signal)) || wordsToTraceql(text);
+  const query = inEnvironment(anywhere, range.environment);
   const wordsUrl = searchUrl({ query, range, show: "traces", sort: "", limit: PAGE_SIZE });
   const digits = traceDigits(text);
   const id = parseTraceId(digits || text);
@@ -45,6 +52,19 @@ export async function lookupUrl(text, signal) {
   if (await isMissing(digits, signal)) return wordsUrl;
   const isWord = isShort(digits) && (await hasSpans(query, range, signal));
   return isWord ? wordsUrl : traceUrl;
+}
+
+/**
+ * Restrict a query to an environment, unless it has its own or is more than a list of conditions.
+ *
+ * @param {string} query
+ * @param {string} [environment]
+ */
+function inEnvironment(query, environment) {
+  const conditions = readConditions(query);
+  if (!environment || !conditions || conditions.some(environmentOf)) return query;
+  const value = ofEnvironment(environment);
+  return writeConditions([...conditions, { field: "", operator: GROUP, value }]);
 }
 
 /**
@@ -65,7 +85,7 @@ async function attributeQuery(text, signal) {
   const tests = scopedFields(key, known).flatMap((field) =>
     literalsOf(phrase ?? word).map((literal) => `${field} = ${literal}`),
   );
-  return `{ ${tests.join(" || ")} }`;
+  return tests.length > 1 ? `{ (${tests.join(" || ")}) }` : `{ ${tests[0]} }`;
 }
 
 /**

@@ -9,12 +9,14 @@ import { getJson } from "../base/api.js";
 import { h } from "../base/dom.js";
 import { escapeName, number, plural } from "../base/format.js";
 import { displayValue } from "../base/otlp.js";
-import { buildUrl, rangeParams } from "../base/timerange.js";
+import { buildUrl } from "../base/timerange.js";
 import { listed } from "../errors/listing.js";
 import { getAnalysis } from "../findings/refine.js";
 import { NO_FILTERS, apiParams, logsUrl } from "../logs/params.js";
+import { viewParams } from "../services/urls.js";
 import { findSpans, findTraces } from "./api.js";
 import { CONTAINS, readConditions } from "./conditions.js";
+import { environmentOf } from "./labels.js";
 import { isMissing, isShort, traceDigits } from "./lookup.js";
 import { unquoted } from "./tokens.js";
 import { searchUrl } from "./url_state.js";
@@ -28,13 +30,16 @@ const SAMPLED_SPANS = 20;
 /** @typedef {[label: string, url: string] | null} Lead */
 
 /**
- * Render the links, or nothing unless the query consists of words.
+ * Render the links, or nothing unless the query consists of words and possibly an environment.
  *
  * @param {Page} page
- * @param {Search} search
+ * @param {Search} shown
  */
-export function relatedLinks({ signal }, search) {
-  const conditions = readConditions(search.query) ?? [];
+export function relatedLinks({ signal }, shown) {
+  const all = readConditions(shown.query) ?? [];
+  const environment = all.map(environmentOf).find(Boolean);
+  const search = { ...shown, range: { ...shown.range, environment } };
+  const conditions = all.filter((condition) => !environmentOf(condition));
   if (!conditions.length || conditions.some(({ operator }) => operator !== CONTAINS)) return "";
   const words = conditions.map(({ value }) => unquoted(value) ?? "");
   const phrases = words.map((word) => (/\s/.test(word) ? `"${word}"` : word)).join(" ");
@@ -80,12 +85,12 @@ function counted(counting, noun) {
  */
 async function failedTraces(search, signal) {
   // The span that fails is rarely the one that has the id of the user.
-  const query = `${search.query} && { status = error }`;
+  const query = `${search.query} && { work:outcome = failed }`;
   const counting = findTraces({ query, range: search.range }, MAX_COUNTED, "", signal).then(
     ({ items, next, isPartial }) => ({ count: items.length, hasMore: isPartial || next !== "" }),
   );
   const url = searchUrl({ ...search, query, show: "traces" });
-  return [`${await counted(counting, "trace")} with errors`, url];
+  return [await counted(counting, "failed trace"), url];
 }
 
 /**
@@ -101,7 +106,7 @@ async function errorGroups({ range }, terms, signal) {
   const count = listed(groups, { ...listing, sort: "impact", group: "" }).length;
   if (!count) return null;
   const label = await counted(Promise.resolve({ count, hasMore: !complete }), "error group");
-  return [label, buildUrl("/errors", { ...listing, ...rangeParams(range) })];
+  return [label, buildUrl("/errors", { ...listing, ...viewParams(range) })];
 }
 
 /**
@@ -112,7 +117,7 @@ async function errorGroups({ range }, terms, signal) {
  * @returns {Promise<Lead>} With a suffix, null if there are none.
  */
 async function logRecords({ range }, filter, suffix, signal) {
-  const logSearch = { ...NO_FILTERS, ...filter, range };
+  const logSearch = { ...NO_FILTERS, ...filter, environment: range.environment ?? "", range };
   const url = buildUrl("/api/zs/logs", { ...apiParams(logSearch), limit: MAX_COUNTED });
   const counting = getJson(url, signal).then((/** @type {Logs} */ body) => ({
     count: body.logs.length,
