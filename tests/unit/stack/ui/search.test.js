@@ -338,6 +338,18 @@ test("the query of a figure has labels, and its other conditions have fields", (
   assert.equal(readConditions("{ (.a = 1 }"), null);
 });
 
+test("attributes may be inside a request, but negations and its resource are its own", () => {
+  const own = 'work:outcome = failed && .a != 1 && .b = nil && resource.c = "d"';
+  const inside = (wanted) => `({ ${own} && ${wanted} } || ({ ${wanted} } << { ${own} }))`;
+  const draft = readDraft(`{ ${own} && .n > 1 && .n < 5 && contains("x") }`);
+  const query = writeDraft(draft);
+
+  assert.equal(query, `${inside(".n > 1 && .n < 5")} && ${inside('contains("x")')}`);
+  assert.deepEqual(readDraft(query), draft);
+  assert.equal(readDraft(query.replace("failed", "rejected")), null);
+  assert.equal(writeDraft(readDraft('{ name = "a" && .n > 1 }')), '{ name = "a" && .n > 1 }');
+});
+
 const WEB = 'resource.service.name = "web"';
 const API = 'resource.service.name = "api"';
 

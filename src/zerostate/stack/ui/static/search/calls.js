@@ -1,10 +1,17 @@
 // @ts-check
-// The query of a service map's edge, which the query builder shows as one label. Pure.
-// `stack/selection/call_queries.py` writes these queries.
+// The queries of the query builder, including those that relate several spans: the calls of a service
+// map's edge, which `stack/selection/call_queries.py` writes, and requests by their contents. Pure.
 
 /** @import { Condition } from "./conditions.js" */
 /** @import { Token } from "./tokens.js" */
-import { GROUP, SERVICE, readConditions, writeCondition, writeConditions } from "./conditions.js";
+import {
+  CONTAINS,
+  GROUP,
+  SERVICE,
+  readConditions,
+  writeCondition,
+  writeConditions,
+} from "./conditions.js";
 import { environmentOf } from "./labels.js";
 import { significantTokens, tokens, unquoted } from "./tokens.js";
 
@@ -25,6 +32,9 @@ import { significantTokens, tokens, unquoted } from "./tokens.js";
 /** The operators of a query, with empty braces for each span filter. */
 const SHAPE = /^(\{\}>\{\}|\(\{\}>\{\}\)(\|\|\((\{\}!?<)?\{\}\))+)$/;
 
+/** The shape of requests that are selected by their contents; see `writeSelection`. */
+const CONTENTS_SHAPE = /^(\(\{\}\|\|\(\{\}<<\{\}\)\)(&&|$))+$/;
+
 /** What the first two filters may test, besides the service and its environment. */
 const OF_CALLER = /^kind (!= producer|= client|= producer)$/;
 const OF_CALLEE = /^(work:kind != nil|work:outcome = (failed|rejected))$/;
@@ -37,7 +47,7 @@ const SUBJECTS = { failed: "Failed calls", rejected: "Rejected calls" };
  * @returns {Draft | null} null if the query builder cannot show the query.
  */
 export function readDraft(query) {
-  const conditions = readConditions(query);
+  const conditions = readConditions(query) ?? readContents(query);
   if (conditions) return { calls: null, conditions };
   const [first, ...later] = stagesOf(query);
   const text = describeCalls(first);
@@ -48,9 +58,44 @@ export function readDraft(query) {
 
 /** @param {Draft} draft */
 export function writeDraft({ calls, conditions }) {
-  const filter = writeConditions(conditions);
-  if (!calls) return filter;
-  return conditions.length ? `${calls.query} | ${filter}` : calls.query;
+  if (!calls) return writeSelection(conditions);
+  return conditions.length ? `${calls.query} | ${writeConditions(conditions)}` : calls.query;
+}
+
+/**
+ * Write the query for a span that meets all conditions. If that is the span of a request or job,
+ * the words and each attribute may also be on a span below it.
+ *
+ * @param {Condition[]} conditions
+ */
+function writeSelection(conditions) {
+  const isWork = conditions.some((condition) => /^\(?work:/.test(writeCondition(condition)));
+  const contents = conditions.filter(isContent);
+  if (!isWork || !contents.length) return writeConditions(conditions);
+  const own = conditions.filter((condition) => !isContent(condition));
+  return [...Map.groupBy(contents, ({ field }) => field).values()]
+    .map((wanted) => {
+      const below = `${writeConditions(wanted)} << ${writeConditions(own)}`;
+      return `(${writeConditions([...own, ...wanted])} || (${below}))`;
+    })
+    .join(" && ");
+}
+
+/** @param {Condition} condition A negation is no content, because some span always meets it. */
+function isContent({ field, operator, value }) {
+  const isNegation = value === "nil" ? operator === "=" : operator.startsWith("!");
+  return operator === CONTAINS || (/^(span|event)?\./.test(field) && !isNegation);
+}
+
+/**
+ * @param {string} query
+ * @returns {Condition[] | null} null unless `writeSelection` wrote the query.
+ */
+function readContents(query) {
+  const { shape, filters } = outline(query);
+  if (!CONTENTS_SHAPE.test(shape)) return null;
+  const conditions = [...filters[2], ...filters.filter((_, at) => at % 3 === 1).flat()];
+  return writeSelection(conditions) === query.trim() ? conditions : null;
 }
 
 /** @param {string} query */

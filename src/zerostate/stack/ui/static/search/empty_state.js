@@ -10,7 +10,8 @@ import { LOOKBACKS } from "../base/timerange.js";
 import { doctorCommand } from "../home/commands.js";
 import { searchUrl } from "./url_state.js";
 import { findSpans } from "./api.js";
-import { CONTAINS, readConditions, writeCondition, writeConditions } from "./conditions.js";
+import { readDraft, writeDraft } from "./calls.js";
+import { CONTAINS, readConditions, writeCondition } from "./conditions.js";
 import { spanPoint } from "./spans.js";
 import { spanSelectorOf } from "./tokens.js";
 
@@ -74,8 +75,10 @@ export function noMatch(page, search) {
  */
 async function alternatives(page, search) {
   const oldestMs = Number((await getOldest(page.signal)) / 1_000_000n);
-  const conditions = readConditions(search.query) ?? [];
-  const isFast = conditions.length && conditions.every(({ operator }) => operator !== CONTAINS);
+  const { calls = null, conditions = [] } = readDraft(search.query) ?? {};
+  const isFast =
+    readConditions(search.query)?.length &&
+    conditions.every(({ operator }) => operator !== CONTAINS);
   const sinceMs = isFast ? oldestMs : Math.max(oldestMs, Date.now() - MAX_SLOW_MS);
   const newest = async (/** @type {string} */ query, /** @type {Search["range"]} */ range) => {
     const { items } = await findSpans({ query, range }, 1, "", page.signal);
@@ -83,7 +86,7 @@ async function alternatives(page, search) {
   };
   const others = await Promise.all(
     conditions.map(async (left) => {
-      const query = writeConditions(conditions.filter((item) => item !== left));
+      const query = writeDraft({ calls, conditions: conditions.filter((item) => item !== left) });
       const hasMatch = conditions.length > 1 && (await newest(query, search.range));
       const condition = writeCondition(left);
       return (

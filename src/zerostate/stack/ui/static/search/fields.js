@@ -86,12 +86,15 @@ export function conditionFields(known, range, onChange) {
   let labels = [];
   /** @type {Calls | null} */
   let calls = null;
+  const applyRemoval = () => {
+    changed();
+    element.form?.requestSubmit();
+  };
   /** @type {(text: string, remove: () => unknown) => HTMLElement} */
   const removable = (text, remove) =>
     labelItem(text, () => {
       remove();
-      changed();
-      service.focus();
+      applyRemoval();
     });
   const showLabels = () =>
     labelList.replaceChildren(
@@ -121,7 +124,7 @@ export function conditionFields(known, range, onChange) {
   const addRow = (/** @type {Condition | undefined} */ condition = undefined) => {
     const row = conditionRow(condition, known, range, () => {
       row.remove();
-      changed();
+      applyRemoval();
     });
     rows.append(row);
   };
