@@ -8,6 +8,7 @@ import {
   logMessage,
   logSummary,
   logsUrl,
+  otherFields,
   readPairs,
   readSearch,
   severity,
@@ -40,6 +41,14 @@ test("logSummary returns the first line of a string or an entire structured body
   assert.equal(logMessage(text), "failed\n  at x()\n");
   assert.equal(logSummary(map), '{ "a": [ 1 ] }');
   assert.equal(logSummary({ body: {}, eventName: "click" }), "click");
+});
+
+test("a structured record shows its message, and then its other fields", () => {
+  const fields = { level: "error", msg: "declined\nby the bank", "order.id": "7" };
+  const log = { body: { kvlistValue: {} }, bodyMessage: fields.msg, fields };
+  assert.equal(logSummary(log), "declined …");
+  assert.equal(otherFields(log), "level=error order.id=7");
+  assert.equal(otherFields({ fields }), "");
 });
 
 test("readPairs parses quoted values and validatePairs reports invalid input", () => {

@@ -11,6 +11,7 @@ import { listenForKeys } from "./base/keyboard.js";
 import { followCurrentLink, updateLinks, updateNavigation, viewUrl } from "./base/navigation.js";
 import { errorNotice } from "./base/page.js";
 import { routePath, withPrefix } from "./base/prefix.js";
+import { currentVisit, pushEntry, restoreScroll } from "./base/visits.js";
 import { checkHealth, showWarnings } from "./base/warnings.js";
 
 /**
@@ -45,6 +46,7 @@ const VIEWS = [
 
 const view = /** @type {HTMLElement} */ (document.getElementById("view"));
 let navigation = new AbortController();
+let visit = currentVisit();
 /** @type {Key[]} */
 let viewKeys = [];
 listenForPartial((partial) => showWarnings({ partial }));
@@ -59,9 +61,9 @@ async function render() {
   // Commands link to a job through its trace, which Jaeger can show too.
   if (url.searchParams.has("job") && routePath(url).startsWith("/trace/")) {
     url.pathname = withPrefix(routePath(url).replace("/trace/", "/job/"));
-    history.replaceState(null, "", url);
+    history.replaceState(history.state, "", url);
   }
-  const page = { view, url, signal: navigation.signal, navigate };
+  const page = { view, url, visit, signal: navigation.signal, navigate };
   const path = routePath(url).replace(/(.)\/$/, "$1");
   updateLinks(path, url.searchParams);
   // The previous view stays until the next one has loaded. Its controls would act on the new URL.
@@ -76,6 +78,7 @@ async function render() {
     if (page.signal.aborted) return;
     viewKeys = KEYS;
     await show(page);
+    restoreScroll(page);
   } catch (error) {
     if (!page.signal.aborted) view.replaceChildren(errorNotice(error, page));
   }
@@ -89,10 +92,17 @@ function navigate(target) {
   const url = withPrefix(target);
   // Reloading the current URL must not add a history entry.
   if (new URL(url, location.href).href === location.href) history.replaceState(null, "", url);
-  else history.pushState(null, "", url);
-  void render();
-  window.scrollTo(0, 0);
+  else pushEntry(visit, url);
+  enterEntry();
   view.focus({ preventScroll: true });
+}
+
+/** Show the history entry that has just become the current one. */
+function enterEntry() {
+  visit.scrollY = scrollY;
+  visit = currentVisit();
+  void render();
+  scrollTo(0, 0);
 }
 
 document.addEventListener("click", (event) => {
@@ -143,5 +153,7 @@ document.addEventListener("drop", async (event) => {
 });
 
 followCurrentLink();
-window.addEventListener("popstate", () => void render());
+// The browser would restore the position before the view has loaded.
+history.scrollRestoration = "manual";
+window.addEventListener("popstate", enterEntry);
 void render();

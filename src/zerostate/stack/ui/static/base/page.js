@@ -8,6 +8,7 @@ import { h, notice } from "./dom.js";
  * @typedef {object} Page
  * @property {HTMLElement} view The container to render into.
  * @property {URL} url The complete state of the view.
+ * @property {import("./visits.js").Visit} visit What its history entry keeps.
  * @property {AbortSignal} signal Aborted on navigation.
  * @property {(url: string) => void} navigate Navigates within the UI.
  * @property {Promise<unknown>[]} [pending] Set during a background refresh, to collect the requests of the sections.

@@ -32,6 +32,23 @@ import { readWords, wordsText } from "./words.js";
 /** @type {import("../base/keyboard.js").Key[]} */
 export const KEYS = [["Enter", "Expand a log record"]];
 
+/**
+ * @typedef {object} Loaded
+ * @property {Record<string, string>} params
+ * @property {Logs} response
+ * @property {string} firstPage Its records as JSON, by which a refresh detects a change.
+ */
+
+/**
+ * @param {Record<string, string>} params
+ * @param {AbortSignal} signal
+ * @returns {Promise<Loaded>}
+ */
+async function load(params, signal) {
+  const response = await getJson(buildUrl("/api/zs/logs", params), signal);
+  return { params, response, firstPage: JSON.stringify(response.logs) };
+}
+
 /** @param {Page} page */
 export function show(page) {
   setTitle("Logs");
@@ -44,31 +61,29 @@ export function show(page) {
     );
     return;
   }
-  const params = apiParams(search);
-  const firstPage = getJson(buildUrl("/api/zs/logs", params), page.signal);
+  /** @type {Loaded | undefined} */
+  const kept = page.visit.results;
+  const params = kept?.params ?? apiParams(search);
+  const loading = kept ? Promise.resolve(kept) : load(params, page.signal);
+  /** @type {(current: LogSearch, loaded: Loaded) => Node[]} */
+  const draw = (current, loaded) => {
+    page.visit.results = loaded;
+    return results(page, current, loaded.params, loaded.response);
+  };
   const content = h(
     "div",
     {},
     volume(page, search, params),
-    asyncSection(page, firstPage, (response) => results(page, search, params, response)),
-  );
-  let shown = firstPage.then(
-    ({ logs }) => JSON.stringify(logs),
-    () => "",
+    asyncSection(page, loading, (loaded) => draw(search, loaded)),
   );
   /** @param {Page} refreshing */
   const reload = async (refreshing) => {
     const current = readSearch(page.url.searchParams, Date.now());
-    const query = apiParams(current);
-    const response = await getJson(buildUrl("/api/zs/logs", query), page.signal);
-    const records = JSON.stringify(response.logs);
-    if (records === (await shown)) return null;
-    const chart = volume(refreshing, current, query);
+    const loaded = await load(apiParams(current), page.signal);
+    if (loaded.firstPage === page.visit.results?.firstPage) return null;
+    const chart = volume(refreshing, current, loaded.params);
     await Promise.all(refreshing.pending ?? []);
-    return contentUpdate(content, true, () => {
-      shown = Promise.resolve(records);
-      return [chart, h("div", {}, ...results(page, current, query, response))];
-    });
+    return contentUpdate(content, true, () => [chart, h("div", {}, ...draw(current, loaded))]);
   };
   page.view.replaceChildren(
     ...form(page, search, search.range.lookback ? liveControl(page, reload) : null),
@@ -202,7 +217,7 @@ async function getVolume(params, endMs, signal) {
  * @param {Record<string, string>} params
  */
 function volume(page, search, params) {
-  const holder = h("div", { class: "log-volume" });
+  const holder = h("div", { class: "log-volume", "aria-busy": "true" });
   const drawn = getVolume(params, search.range.endMs, page.signal).then(
     ({ startTimeUnixNano, stepNanos, counts }) => {
       const levels = Object.entries(counts);
@@ -247,6 +262,7 @@ function volume(page, search, params) {
     },
     () => {},
   );
+  void drawn.finally(() => holder.removeAttribute("aria-busy"));
   page.pending?.push(drawn);
   return holder;
 }

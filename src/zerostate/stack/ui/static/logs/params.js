@@ -75,15 +75,29 @@ export function logMessage({ body, message, eventName = "" }) {
 }
 
 /**
- * Return a one-line summary: the first line of a string, or a structured body in full.
+ * Return a one-line summary: the first line of the message, or else a structured body in full.
  *
- * @param {Pick<Log, "body" | "message" | "eventName">} log
+ * @param {Pick<Log, "body" | "bodyMessage" | "message" | "eventName">} log
  */
 export function logSummary(log) {
-  const text = logMessage(log).trim();
-  if (log.body.kvlistValue || log.body.arrayValue) return text.replace(/\n\s*/g, " ");
+  const text = (log.bodyMessage ?? logMessage(log)).trim();
+  const isStructured = log.body.kvlistValue || log.body.arrayValue;
+  if (isStructured && !log.bodyMessage) return text.replace(/\n\s*/g, " ");
   const end = text.indexOf("\n");
   return end < 0 ? text : `${text.slice(0, end).trimEnd()} …`;
+}
+
+/**
+ * Return the fields that follow the message of a structured body, as `key=value` pairs.
+ *
+ * @param {Pick<Log, "bodyMessage" | "fields">} log
+ */
+export function otherFields({ bodyMessage, fields = {} }) {
+  if (!bodyMessage) return "";
+  return Object.entries(fields)
+    .filter(([, value]) => value !== bodyMessage)
+    .map((pair) => pair.join("="))
+    .join(" ");
 }
 
 /**

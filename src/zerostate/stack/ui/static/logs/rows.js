@@ -10,13 +10,16 @@ import { displayValue, nanos } from "../base/otlp.js";
 import { errorNotice } from "../base/page.js";
 import { buildUrl } from "../base/timerange.js";
 import { attributeTable, longText, section } from "../base/values.js";
-import { logMessage, logSummary, severity } from "./params.js";
+import { logMessage, logSummary, otherFields, severity } from "./params.js";
 
 /** Message length limit for a collapsed row. */
 const MAX_LINE_CHARS = 400;
 
 /** Longer values are not offered as filters, which have to fit into a URL. */
 const MAX_FILTER_CHARS = 500;
+
+/** @type {WeakSet<Log>} The records that are expanded, and will be again after going back. */
+const expanded = new WeakSet();
 
 /**
  * @typedef {object} Filters Each returns the URL of the current search with one more filter.
@@ -39,7 +42,7 @@ const MAX_FILTER_CHARS = 500;
  *
  * @param {Page} page
  * @param {Record<string, string>} params Query parameters of the request.
- * @param {Logs} response
+ * @param {Logs} response Further pages are added to it.
  * @param {RowOptions} [options]
  * @returns {Node[]}
  */
@@ -65,7 +68,10 @@ export function logPages(page, params, response, options) {
           page.signal,
         );
         list.append(...logList(next.logs, options).children);
-        renderFooter(next);
+        response.logs.push(...next.logs);
+        response.nextPageToken = next.nextPageToken;
+        response.partial ||= next.partial;
+        renderFooter(response);
       } catch (error) {
         if (!page.signal.aborted) rest.replaceChildren(errorNotice(error, page));
       }
@@ -91,11 +97,11 @@ export function logList(logs, options = {}) {
 function logItem(log, { time, hasService = true, link = spanLink, filters, context }) {
   const { label, mark } = severity(log);
   const atNs = nanos(log.timeUnixNano);
-  const text = logSummary(log);
+  const [text, others] = [logSummary(log), otherFields(log)];
   const all = h("div", { class: "log-all" });
   const details = h(
     "details",
-    {},
+    { open: expanded.has(log) },
     h(
       "summary",
       {},
@@ -108,7 +114,12 @@ function logItem(log, { time, hasService = true, link = spanLink, filters, conte
       hasService && untrustedText(log.service, "log-service"),
       filters && log.logger ? untrustedText(log.logger, "log-logger") : false,
       text
-        ? h("bdi", { class: "log-text" }, truncate(escapeName(text), MAX_LINE_CHARS))
+        ? h(
+            "bdi",
+            { class: "log-text" },
+            oneLine(text),
+            others && h("small", {}, ` ${oneLine(others)}`),
+          )
         : h("span", { class: "nothing" }, "empty message"),
     ),
     all,
@@ -120,12 +131,17 @@ function logItem(log, { time, hasService = true, link = spanLink, filters, conte
     link(log),
   );
   details.addEventListener("toggle", () => {
+    if (details.open) expanded.add(log);
+    else expanded.delete(log);
     if (!details.open || all.childElementCount) return;
     const [body, ...parts] = logDetails(log, filters);
     all.append(body, ...(context ? [context(log, identicalAbove(item))] : []), ...parts);
   });
   return item;
 }
+
+/** @param {string} text */
+const oneLine = (text) => truncate(escapeName(text), MAX_LINE_CHARS);
 
 /** @param {HTMLElement} item */
 function identicalAbove(item) {

@@ -14,7 +14,8 @@ import { errorNotice, setTitle } from "../base/page.js";
 import { readRange } from "../base/timerange.js";
 import { MAX_PAGE_SIZE, hasTags, readSearch, searchUrl } from "./url_state.js";
 import { errorOffset, findSeries } from "./api.js";
-import { readConditions, writeConditions } from "./conditions.js";
+import { readDraft, writeDraft } from "./calls.js";
+import { writeConditions } from "./conditions.js";
 import { takePrefetch } from "./prefetch.js";
 import { searchForm } from "./form.js";
 import { storedNames } from "./names.js";
@@ -31,12 +32,6 @@ export const KEYS = [
   ["Ctrl Space", "Show suggestions"],
   ["↓", "Select a suggestion"],
 ];
-
-/** Number of history entries whose results are cached for back navigation. */
-const MAX_CACHED = 20;
-
-/** @type {Map<string, ResultPage<any>>} */
-const resultCache = new Map();
 
 /** @param {Page} page */
 export async function show(page) {
@@ -133,8 +128,7 @@ function resultsOf(page, search, resultPage, services) {
  * @returns {Promise<import("../base/live.js").Update | null>}
  */
 async function reload(page, search, results) {
-  const key = history.state?.search;
-  const shown = resultCache.get(key)?.items ?? [];
+  const shown = page.visit.results?.items ?? [];
   const current = {
     ...search,
     range: readRange(new URLSearchParams({ lookback: search.range.lookback }), Date.now()),
@@ -151,7 +145,7 @@ async function reload(page, search, results) {
   return contentUpdate(results, hasChanged, () => {
     // "Load more" continues in the range of these results.
     search.range = current.range;
-    resultCache.set(key, resultPage);
+    page.visit.results = resultPage;
     return [resultsOf(page, search, resultPage, services)];
   });
 }
@@ -165,17 +159,9 @@ async function reload(page, search, results) {
  * @returns {Promise<ResultPage<any>>}
  */
 async function firstPage(page, search, prefetched) {
-  const cached = resultCache.get(history.state?.search);
-  if (cached) return cached;
-  const resultPage = await (prefetched ??
+  page.visit.results ??= await (prefetched ??
     resultTypeOf(search).find(search, search.limit, "", page.signal));
-  page.signal.throwIfAborted();
-  // Not crypto.randomUUID, which plain HTTP lacks except on loopback.
-  const key = String(Math.random());
-  history.replaceState({ search: key }, "");
-  resultCache.set(key, resultPage);
-  for (const old of [...resultCache.keys()].slice(0, -MAX_CACHED)) resultCache.delete(old);
-  return resultPage;
+  return page.visit.results;
 }
 
 /**
@@ -194,15 +180,16 @@ function within(search, { fromMs, toMs, minNs, maxNs }) {
     operator: String(operator),
     value: `${Math.round(Number(ns) / 1000)}us`,
   }));
-  const own = readConditions(search.query);
-  const retained = own?.filter(
+  const own = readDraft(search.query);
+  const retained = own?.conditions.filter(
     (condition) => condition.field !== field || !/^[<>]/.test(condition.operator),
   );
   // Matching spans may start after their trace starts, but not after it ends.
   const lastMs = search.show === "spans" ? toMs : toMs + maxNs / 1e6;
-  const query = retained
-    ? writeConditions([...retained, ...ends])
-    : `${search.query} | ${writeConditions(ends)}`;
+  const query =
+    own && retained
+      ? writeDraft({ ...own, conditions: [...retained, ...ends] })
+      : `${search.query} | ${writeConditions(ends)}`;
   return searchUrl({
     ...search,
     query,
