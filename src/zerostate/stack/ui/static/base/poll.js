@@ -6,6 +6,9 @@ const INTERVAL_MS = 2000;
 /** The pause is at least this multiple of a refresh's duration, which bounds the load of a large view. */
 const PAUSE_FACTOR = 5;
 
+/** A wait that does not lengthen the pause of a live view. */
+const MAX_WAIT_MS = 1000;
+
 /**
  * Call `refresh` until it returns false or `signal` aborts. Background tabs pause, and a failed
  * refresh is retried.
@@ -30,6 +33,29 @@ export async function poll(signal, refresh, onOutcome, intervalMs = INTERVAL_MS)
       if (!signal.aborted) onOutcome(/** @type {Error} */ (error));
     }
   }
+}
+
+/**
+ * Return a function that refreshes a value without holding up its caller. It runs one `load` at a
+ * time, pauses like `poll`, and resolves to the newest value after at most `MAX_WAIT_MS`.
+ *
+ * @template T
+ * @param {T} initial
+ * @returns {(load: () => Promise<T>) => Promise<T>} `load` must not reject.
+ */
+export function backgroundRefresh(initial) {
+  let [newest, dueMs] = [initial, 0];
+  return async (load) => {
+    const startMs = performance.now();
+    if (startMs < dueMs) return newest;
+    dueMs = Infinity;
+    const loading = load().then((value) => {
+      const endMs = performance.now();
+      [newest, dueMs] = [value, endMs + (endMs - startMs) * PAUSE_FACTOR];
+    });
+    await Promise.race([loading, new Promise((resolve) => setTimeout(resolve, MAX_WAIT_MS))]);
+    return newest;
+  };
 }
 
 /**

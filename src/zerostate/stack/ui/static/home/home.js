@@ -1,7 +1,7 @@
 // @ts-check
 // Overview: the current state, a timeline, incidents, findings, errors, services, recent traces and tasks in a time range.
 
-/** @import { Incident, Incidents } from "../../responses.js" */
+/** @import { Incident, Incidents, RankedFinding } from "../../responses.js" */
 /** @import { Page } from "../base/page.js" */
 /** @import { Recent, ServiceMetrics } from "./api.js" */
 import { firingAlerts } from "../alerts/alerts.js";
@@ -10,6 +10,7 @@ import { serviceColours } from "../base/colours.js";
 import { h } from "../base/dom.js";
 import { cardUpdate, liveControl } from "../base/live.js";
 import { asyncSection, card, setTitle } from "../base/page.js";
+import { backgroundRefresh } from "../base/poll.js";
 import { ofEnvironment, tracesWith } from "../base/queries.js";
 import { buildUrl, rangeParams, rangePicker } from "../base/timerange.js";
 import { checkHealth } from "../base/warnings.js";
@@ -50,15 +51,28 @@ export async function show(page) {
   const filters = rangePicker(page, range);
   /** @type {Recent} */
   const recent = { kinds: [] };
-  const [top, left, right] = columns(page, services, recent, (environments) =>
+  const found = getIncidents(range, page.signal);
+  let analyses = analysisCards(page, services, found, recent);
+  const current = stateCards(page, services, found, analyses.findings, (environments) =>
     filters.prepend(...environmentPicker(page, environments)),
   );
-  const cards = [...top, ...left, ...right];
+  const cards = [...current, ...analyses.cards];
+  const refreshAnalyses = backgroundRefresh(analyses);
   /** @param {Page} refreshing */
   const load = async (refreshing) => {
-    const next = columns(refreshing, await getServices(page.signal), recent).flat();
+    const names = await getServices(page.signal);
+    const incidents = getIncidents(readView(page.url.searchParams), refreshing.signal);
+    const next = stateCards(refreshing, names, incidents, analyses.findings);
+    // The verdict neither waits for an analysis nor fails with it.
+    const analysing = refreshAnalyses(async () => {
+      const separate = { ...refreshing, pending: [] };
+      const result = analysisCards(separate, names, incidents, recent);
+      await Promise.allSettled(separate.pending);
+      return result;
+    });
     await Promise.all(refreshing.pending ?? []);
-    return next;
+    analyses = await analysing;
+    return [...next, ...analyses.cards];
   };
   /** @param {Page} refreshing */
   const reload = async (refreshing) => {
@@ -82,6 +96,7 @@ export async function show(page) {
     const update = cardUpdate(cards, next);
     return (/** @type {boolean} */ isForced) => update(isForced || state(cards) !== state(next));
   };
+  const [status, alerts, timeline, past, serviceTable, tasks, findings, errors, traces] = cards;
   page.view.replaceChildren(
     h(
       "div",
@@ -93,23 +108,24 @@ export async function show(page) {
     h(
       "div",
       { class: "home" },
-      h("div", { class: "home-top" }, ...top),
-      h("div", {}, ...left),
-      h("div", {}, ...right),
+      h("div", { class: "home-top" }, status, alerts, timeline),
+      h("div", {}, past, serviceTable, findings, tasks),
+      h("div", {}, errors, traces),
     ),
   );
 }
 
 /**
+ * Render the cards of the verdict, alerts, timeline, past incidents, services and tasks.
+ *
  * @param {Page} page
  * @param {string[]} services
- * @param {Recent} recent
+ * @param {Promise<Incidents>} found
+ * @param {Promise<RankedFinding[]>} findings
  * @param {(environments: string[]) => void} [onEnvironments]
- * @returns {HTMLElement[][]} The cards of the top, and of each column.
  */
-function columns(page, services, recent, onEnvironments) {
+function stateCards(page, services, found, findings, onEnvironments) {
   const range = readView(page.url.searchParams);
-  const inEnvironment = ofEnvironment(range.environment);
   const context = { range, colour: serviceColours(services), nowMs: Date.now() };
   const { signal } = page;
   const [start, end] = [range.startMs, range.endMs].map((ms) => new Date(ms).toISOString());
@@ -139,21 +155,15 @@ function columns(page, services, recent, onEnvironments) {
   );
   alertCard.hidden = true;
   const metrics = getServiceMetrics(range, signal);
-  const found = getIncidents(range, signal);
   // Only the first card reports a failure of the incident analysis.
   const events = found.catch(() => null);
-  const findings = rankedFindings(page, range);
-  const errors = getAnalysis("errors", range, signal).then(async (result) => ({
-    ...result,
-    incidents: (await events)?.incidents,
-  }));
   const hasEnvironment = (/** @type {ServiceMetrics} */ { environments = [] }) =>
     !range.environment && environments.length > 1;
   /** @type {(result: Incidents, metrics: ServiceMetrics, isCurrent: boolean) => Node[]} */
   const list = ({ incidents }, figures, isCurrent) =>
     incidentList(
       incidents.filter((each) => needsAttention(each) === isCurrent),
-      findings.all,
+      findings,
       hasEnvironment(figures),
     );
   const statusCard = asyncSection(
@@ -203,31 +213,48 @@ function columns(page, services, recent, onEnvironments) {
       return [table, samplingNotice(signal)];
     },
   );
-  return [
-    [statusCard, alertCard, timeline],
-    [
-      pastCard,
-      card("Services", allLink(buildUrl("/services", viewParams(range))), serviceTable),
-      card("Findings", null, findings.element),
-      taskCard,
-    ],
-    [
-      card(
-        "Errors",
-        allLink(buildUrl("/errors", viewParams(range))),
-        asyncSection(page, errors, (result) => drawErrorSummary(result, range)),
+  const serviceCard = card(
+    "Services",
+    allLink(buildUrl("/services", viewParams(range))),
+    serviceTable,
+  );
+  return [statusCard, alertCard, timeline, pastCard, serviceCard, taskCard];
+}
+
+/**
+ * Render the cards that may take long: findings, errors and recent traces.
+ *
+ * @param {Page} page
+ * @param {string[]} services
+ * @param {Promise<Incidents>} found
+ * @param {Recent} recent
+ */
+function analysisCards(page, services, found, recent) {
+  const range = readView(page.url.searchParams);
+  const inEnvironment = ofEnvironment(range.environment);
+  const context = { range, colour: serviceColours(services), nowMs: Date.now() };
+  const { signal } = page;
+  const findings = rankedFindings(page, range);
+  const errors = getAnalysis("errors", range, signal).then(async (result) => ({
+    ...result,
+    incidents: (await found.catch(() => null))?.incidents,
+  }));
+  const cards = [
+    card("Findings", null, findings.element),
+    card(
+      "Errors",
+      allLink(buildUrl("/errors", viewParams(range))),
+      asyncSection(page, errors, (result) => drawErrorSummary(result, range)),
+    ),
+    card(
+      "Recent traces",
+      allLink(
+        inEnvironment ? tracesWith(range, inEnvironment) : buildUrl("/search", rangeParams(range)),
       ),
-      card(
-        "Recent traces",
-        allLink(
-          inEnvironment
-            ? tracesWith(range, inEnvironment)
-            : buildUrl("/search", rangeParams(range)),
-        ),
-        refinedSection(page, newestLoader(range, MAX_TRACE_GROUPS, signal, recent), ({ kinds }) =>
-          drawTraceGroups(kinds.slice(0, MAX_TRACE_GROUPS), context),
-        ),
+      refinedSection(page, newestLoader(range, MAX_TRACE_GROUPS, signal, recent), ({ kinds }) =>
+        drawTraceGroups(kinds.slice(0, MAX_TRACE_GROUPS), context),
       ),
-    ],
+    ),
   ];
+  return { cards, findings: findings.all };
 }
