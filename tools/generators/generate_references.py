@@ -36,6 +36,7 @@ from python_reference import (
 from response_types import declarations
 
 from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
+from zerostate.trace_analysis.error_groups import fingerprint
 from zerostate.trace_analysis.labels import readable_names
 
 DOCS = ROOT / "docs"
@@ -45,10 +46,15 @@ SOURCE = yaml.safe_load(Path(__file__).with_name("references.yaml").read_text())
 
 
 def name_rules() -> str:
-    """Return the rules of `readable_names` as a JavaScript module."""
+    """Return the rules for readable names and library frames as a JavaScript module."""
+    files = json.dumps(fingerprint.LIBRARY_FILE.pattern)
+    functions = json.dumps(fingerprint.LIBRARY_FUNCTION.pattern)
     lines = [
         "// @ts-check",
-        "// Generated from trace_analysis/labels/readable_names.py by `make docs`; do not edit.",
+        "// Generated from readable_names.py and fingerprint.py by `make docs`; do not edit.",
+        "",
+        f"export const LIBRARY_FILE = new RegExp({files});",
+        f"export const LIBRARY_FUNCTION = new RegExp({functions});",
         "",
         f"export const MAX_CHARS = {readable_names.MAX_CHARS};",
         "",

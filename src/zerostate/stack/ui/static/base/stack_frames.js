@@ -1,18 +1,14 @@
 // @ts-check
 // Division of a stack trace into messages, application frames and library frames. Pure.
 
+import { LIBRARY_FILE, LIBRARY_FUNCTION } from "./name_rules.js";
+
 /**
  * @typedef {object} StackPart
  * @property {"message" | "application" | "library"} kind
  * @property {string} text The lines of a frame with a shortened path, or a line of a message.
  * @property {string} [path] The full path.
  */
-
-// Copies of the patterns in trace_analysis/error_groups/fingerprint.py, which a test compares.
-const LIBRARY_FILE =
-  /\/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg\/mod|go\/src|lib(?:64)?\/(?:python|ruby)[\d.t]*|Python\d*\/Lib)\/|^(?:node:|internal\/.*\.js$|<)|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)\/.*\.(?:go|s)$|^[A-Za-z]:.*\/Lib\/.*\.py$|\/\.?cargo\/(?:registry|git)\/|^\/rustc\/|\/rustlib\/src\//;
-const LIBRARY_FUNCTION =
-  /^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients|org\.(?:springframework|apache|eclipse|hibernate|postgresql|glassfish|jboss)|System|Microsoft|Npgsql|Newtonsoft|StackExchange|Polly|Grpc|Castle|OpenTelemetry|Illuminate|Symfony|Doctrine|GuzzleHttp|runtime(?:\/debug)?|net\/http)\.|\$\$(?:Lambda|\w*CGLIB|FastClass|Enhancer)|\$(?:Hibernate)?Proxy[\d$]|\$ByteBuddy\$|_\$\$_|^lambda_method|^(?:Array|Hash|Integer|Kernel|Enumerable|Range)#|^io\.(?:micronaut|smallrye)\.|\$quarkus\w*invoker\$|(?:_Subclass|_ClientProxy|\$Intercepted)[.$]|\.\$[\w$]+\$Definition[.$]|^(?:0x[0-9a-f]+|\d+)\.\w+$|^(?::|(?:Phoenix|Plug|Bandit|ThousandIsland|Ecto|DBConnection|Postgrex|Oban|Enum|Stream|Map|Keyword|Access|Kernel|Task|GenServer)\.).*\/\d+$/;
 
 /** The first line of a frame in Python, V8, .NET, the JVM, PHP, Ruby, Firefox and Safari. */
 const FRAMES = [
