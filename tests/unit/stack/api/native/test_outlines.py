@@ -4,7 +4,7 @@ import pytest
 
 from kit.stack.spans import MS_NS, T0_NS, batch, of_service, span, span_id, trace_id
 from kit.stack.temp_store import query_client
-from zerostate.stack.api.native.trace import outlines
+from zerostate.stack.api.native.trace import outlines, span_summaries
 from zerostate.stack.otlp import SpanKind
 
 _HEX1 = trace_id(1).hex()
@@ -66,12 +66,15 @@ def test_outline_columns():
     }
 
 
-def test_outline_lists_failures_without_an_error_status():
+@pytest.mark.parametrize("limit", [0, 500])
+def test_outline_lists_failures_without_an_error_status(monkeypatch, limit):
+    monkeypatch.setattr(span_summaries, "_MAX_ALWAYS_JUDGED_SPANS", limit)
+
     def served(number, status, **fields):
         facts = (("http.request.method", "GET"), ("http.response.status_code", status))
         return span(1, number, kind=SpanKind.SERVER, attributes=facts, **fields)
 
-    spans = served(1, 500), served(2, 404), served(3, 200), served(4, 500, error=True)
+    spans = served(1, 500), served(2, 404), served(3, 200)
 
     body = _get("1/outline", of_service("web", *spans)).json()
 

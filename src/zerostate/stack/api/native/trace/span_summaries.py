@@ -31,6 +31,9 @@ from zerostate.units import NS_PER_S
 MAX_SUMMARISED_SPANS: Final = 5_000
 """Summaries require decoding every span, which would delay the view of a larger trace."""
 
+_MAX_ALWAYS_JUDGED_SPANS: Final = 500
+"""Inferring outcomes doubles the cost of an outline, so a larger trace needs a sign of failure."""
+
 MAX_MARKERS: Final = 50
 """Events per span on the timeline. More would not be distinguishable."""
 
@@ -81,8 +84,9 @@ def summary_fields(trace: Trace) -> OutlineSummaries:
         "hasQueueSpans": has_queue_spans,
         "isPartial": analysed.is_partial,
         "profiledSpanIds": [span.span_id.hex() for span in spans if _has_profile(span)],
-        "unmarkedFailures": _unmarked_failures(trace),
     }
+    if len(spans) <= _MAX_ALWAYS_JUDGED_SPANS or any(s.is_failed for s in tree.spans):
+        fields["unmarkedFailures"] = _unmarked_failures(trace)
     if title:
         fields["title"] = cast("Title", title._asdict())
     if usage:
