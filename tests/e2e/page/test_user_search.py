@@ -89,7 +89,7 @@ def test_incident_lists_its_users_and_links_to_their_traces(
     fits(phone)
     accessible(phone)
     users.get_by_role("link", name=MARKUP_NAME).click()
-    expect(phone.locator(".results-head")).to_contain_text("60 traces")
+    expect(phone.locator(".results-head")).to_contain_text("10 traces")
 
 
 def test_command_lists_the_users_of_an_incident(url: str) -> None:

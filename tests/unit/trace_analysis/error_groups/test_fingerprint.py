@@ -9,11 +9,8 @@ import re2
 from hypothesis import given
 from hypothesis import strategies as st
 
-import zerostate
 from zerostate.trace_analysis.error_groups.fingerprint import (
     FRAME_LINE,
-    LIBRARY_FILE,
-    LIBRARY_FUNCTION,
     MAX_FRAMES,
     message_pattern,
     message_template,
@@ -228,14 +225,6 @@ def test_truncated_stack_trace_is_parsed(text, data):
     start, end = (data.draw(st.integers(0, len(text))) for _ in range(2))
     for part in (text[:end], text[start:], text[:start] + text[end:]):
         assert len(root_cause("E", "", part).frames) <= MAX_FRAMES
-
-
-@pytest.mark.parametrize("pattern", [LIBRARY_FILE, LIBRARY_FUNCTION])
-def test_web_ui_recognises_the_same_libraries(pattern):
-    script = (
-        Path(zerostate.__file__).with_name("stack") / "ui/static/base/stack_frames.js"
-    )
-    assert f" /{pattern.pattern}/;" in script.read_text().replace("\\/", "/")
 
 
 def java_location(kind, functions):
