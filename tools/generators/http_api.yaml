@@ -65,6 +65,7 @@ parameters:
   span_id: span ID in hex
   message_id: gossip message ID
   incident_id: the `id` of an incident
+  group: "`users` or `tenants`"
   group_id: the `id` of an error group, or a unique prefix
   status: "`resolved`, `ignored` or `open`"
   status@errors: "`all` (the default), `unresolved`, `regressed`, `resolved` or `ignored`"

@@ -272,8 +272,9 @@ def route_section(path: str, entry: Json) -> Iterator[str]:
         yield table(("parameter", "description"), own)
     if shared:
         yield f"[Common parameters](#common-parameters): {', '.join(shared)}"
-    name = entry["returns"]
-    if name in inlined_types():
+    if "media" in entry:
+        yield f"Returns `{entry['media']}`."
+    elif (name := entry["returns"]) in inlined_types():
         yield from ("Returns:", "\n".join(field_lines(name)))
     else:
         yield f"Returns {type_text(returned(entry))}."

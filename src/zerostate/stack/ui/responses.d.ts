@@ -52,6 +52,7 @@ export interface AffectedIdentity {
   affected: number;
   failed: number;
   traces: string;
+  failedTraces?: string;
 }
 
 export interface AffectedOperation {
@@ -892,6 +893,7 @@ export interface Log extends Attributed {
   body: AnyValue;
   /** the body with its values filled in, if it is a template */
   message?: string;
+  bodyMessage?: string;
   eventName?: string;
   traceId?: string;
   spanId?: string;
@@ -976,6 +978,7 @@ export interface MetricChart {
   statistic?: string;
   attributes?: string[];
   omittedGroups?: number;
+  omittedValues?: string[];
 }
 
 export interface MetricCounts {
@@ -1141,6 +1144,7 @@ export interface OutlineSummaries {
   hasQueueSpans?: boolean;
   isPartial?: boolean;
   profiledSpanIds?: string[];
+  unmarkedFailures?: string[];
   tokens?: TokenUsage;
   /** `true` if the trace is too large for the fields that are derived from attributes */
   summariesOmitted?: boolean;
@@ -1499,6 +1503,7 @@ export interface RuleDefinition extends Labelled {
   threshold: number;
   /** query for the spans that the rule measures; empty for a rule about queues */
   traceql: string;
+  logFilters?: Record<string, string> | null;
   rangeSeconds: number;
   forSeconds: number;
   keepFiringForSeconds?: number;
@@ -1663,6 +1668,7 @@ export interface Silence {
   /** when the silence expires */
   endsAt: string;
   state?: "active" | "pending";
+  hint?: string;
 }
 
 export interface SilenceList {
