@@ -115,14 +115,14 @@ def test_every_native_route_in_the_source_is_documented():
 
 def test_every_native_route_has_a_response_schema():
     without_schema = [
-        path
+        media_type
         for path, methods in SPEC["paths"].items()
         for operation in methods.values()
-        if path.startswith("/api/zs/")
-        and "schema" not in operation["responses"]["200"]["content"]["application/json"]
+        for media_type, body in operation["responses"]["200"]["content"].items()
+        if path.startswith("/api/zs/") and "schema" not in body
     ]
 
-    assert without_schema == []
+    assert without_schema == ["text/csv"]
 
 
 @pytest.mark.parametrize(
