@@ -70,7 +70,9 @@ export function impactLink({ operations, omittedOperations, spansExpired }) {
   const startOf = (/** @type {AffectedOperation} */ row) => row.traces?.startUnixSeconds ?? 0;
   const narrowest = rows.reduce((best, row) => (startOf(row) > startOf(best) ? row : best));
   const href = affectedUrl({ ...narrowest, affected }, query);
-  const text = omittedOperations ? "View some of the affected requests" : "View the affected requests";
+  const text = omittedOperations
+    ? "View some of the affected requests"
+    : "View the affected requests";
   return h("p", {}, h("a", { href, "data-nav": true }, text));
 }
 
