@@ -20,10 +20,12 @@ SPEC = json.loads((ROOT / "docs" / "reference" / "openapi.json").read_text())
 TRACE, LINKED, SPAN = "ab" * 16, "cd" * 16, "01" * 8
 VALUES = {"trace_id": TRACE, "span_id": SPAN, "service": "bank", "step": "1m"}
 VALUES["selection"] = '{ resource.service.version = "1" }'
+VALUES["group"] = "users"
 NEED_OTHER_DATA = tuple(
     f"/api/zs/{name}"
     for name in (
         "alerts/history",
+        "incidents/{incident_id}/affected",
         "jobs",
         "logs/context",
         "logs/services",
