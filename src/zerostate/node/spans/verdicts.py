@@ -120,6 +120,10 @@ class Verdicts:
     def on_end(self, work: HeldWork) -> None:
         """Decide work whose spans have all ended, unless a reason may still arrive."""
         local = work.local
+        if work.is_task and local.verdict and local.verdict.reason:
+            # It was kept while it ran, so its root would wait for the next batch.
+            local.release(local.verdict)
+            self._provider.force_flush(0)
         # Later spans, such as those of a deferred payment, do not make a task slow.
         if work.ended_s is None:
             work.ended_s = trio.current_time()

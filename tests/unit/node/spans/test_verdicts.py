@@ -379,3 +379,18 @@ async def test_failed_task_does_not_wait_for_the_next_batch(monkeypatch):
             raise TaskFailedError("the program trapped")
 
         assert timeouts_ms == [0]
+
+
+async def test_end_of_a_task_that_was_kept_while_running_is_flushed(monkeypatch):
+    flushed = []
+    async with open_sampling() as scene:
+        monkeypatch.setattr(
+            RecorderProvider,
+            "force_flush",
+            lambda *_: flushed.append(len(work.local.held)),
+        )
+        with scene.tracer.trace_task(TASK) as span:
+            work = verdicts.work_of(span)
+            work.verdicts.decide(work, verdicts.Reason.SLOW)
+
+        assert flushed == [0, 0]
