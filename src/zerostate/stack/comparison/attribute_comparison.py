@@ -1,27 +1,27 @@
-"""Ranking of the attributes that distinguish two sets of spans, computed from value counts."""
+"""The attributes that distinguish two sets of spans, from the counts of their values."""
 
-import math
-from collections.abc import Callable, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from zerostate.stack.store.model.records import SpanSample
-from zerostate.trace_analysis.incidents.measure.statistics import evidence
-from zerostate.trace_analysis.reading.tables.conventions import EPHEMERAL
+from zerostate.trace_analysis.incidents.measure.contrast import (
+    Counts,
+    Difference,
+    Feature,
+    attribute_preference,
+    contrast,
+)
 
 Value: TypeAlias = str | float
+ValueDifference: TypeAlias = Difference[tuple[str, Value]]
 
 MAX_VALUES: Final = 5
 
-MIN_SPANS: Final = 3
-"""Minimum size of a set, and minimum support of a value; smaller samples may agree by chance."""
-
-_MIN_DIFFERENCE: Final = 0.05
-"""Minimum effect size: the difference between a value's frequencies in the two sets."""
-
 
 @dataclass(frozen=True, slots=True)
-class Counts:
+class ValueCounts:
     """Attribute value counts of a set of spans.
 
     Attributes:
@@ -45,19 +45,11 @@ class Counts:
         return known.get(value, self.cut.get(attribute, 0))
 
 
-@dataclass(frozen=True, slots=True)
-class ValueCounts:
-    value: Value
-    selected: float
-    others: float
-
-
-@dataclass(frozen=True, slots=True)
-class Difference:
+class RankedAttribute(NamedTuple):
     """An attribute whose values differ between the sets.
 
     Attributes:
-        score: Fraction of the difference explained; 1 if the attribute separates the sets.
+        score: That of its best value.
         values: Overrepresented values, then underrepresented ones, each by descending
             score.
         restates: Whether the attribute merely accompanies the selection.
@@ -65,91 +57,49 @@ class Difference:
 
     attribute: str
     score: float
-    values: tuple[ValueCounts, ...]
-    restates: bool = False
+    values: Sequence[ValueDifference]
+    restates: bool
 
 
-def differences(
-    selected: Counts, others: Counts, restates: Callable[[str], bool] = lambda _: False
-) -> tuple[Difference, ...]:
-    """Return the attributes that distinguish two sets, by descending score.
+def rank_attributes(
+    selected: ValueCounts,
+    others: ValueCounts,
+    restates: Callable[[str], bool] = lambda _: False,
+) -> list[RankedAttribute]:
+    """Return the attributes that distinguish two sets, the best explanation first.
 
-    A value's score is its log-likelihood ratio (G statistic) minus a penalty for
-    multiple comparisons, which excludes rare values and unique ids. Attributes for
-    which `restates` returns true are sorted last.
+    Attributes for which `restates` returns true are last.
     """
-    names = selected.values.keys() | others.values.keys()
-    candidates = {
-        name: selected.values.get(name, {}).keys() | others.values.get(name, {}).keys()
-        for name in names
-    }
-    total = selected.spans + others.spans
-    if min(selected.spans, others.spans) < MIN_SPANS:
-        return ()
-    max_score = 2 * float(evidence(selected.spans, selected.spans, 0, others.spans))
-    penalty = math.log(total) + 2 * math.log(sum(map(len, candidates.values())) or 1)
-
-    def candidate_differences() -> Iterator[Difference]:
-        for name, values in candidates.items():
-            scored: list[tuple[float, ValueCounts]] = []
-            for value in values:
-                counts = ValueCounts(
-                    value, selected.count(name, value), others.count(name, value)
-                )
-                gain = _gain(counts, selected.spans, others.spans) - penalty
-                if gain > 0:
-                    scored.append((gain, counts))
-            if scored:
-                scored.sort(
-                    key=lambda entry: (-round(entry[0], 6), str(entry[1].value))
-                )
-                top = _top_values(
-                    [value_counts for _, value_counts in scored],
-                    selected.spans,
-                    others.spans,
-                )
-                # Rounded, so that a value and its complement have exactly equal scores.
-                score = round(scored[0][0] / max_score, 9)
-                yield Difference(name, score, top, restates(name))
-
-    return tuple(
-        sorted(
-            candidate_differences(),
-            key=lambda item: (
-                item.restates,
-                -item.score,
-                # A version or a host says more than the instance that comes with it.
-                item.attribute.removeprefix("resource.") in EPHEMERAL,
-                item.attribute,
-            ),
-        )
-    )
+    features = defaultdict[bool, list[Feature[tuple[str, Value]]]](list)
+    for name in sorted(selected.values.keys() | others.values.keys()):
+        features[restates(name)] += _features(name, selected, others)
+    ranked = []
+    for is_restating, own in sorted(features.items()):
+        by_name = defaultdict(list)
+        for found in contrast(own):
+            by_name[found.subject[0]].append(found)
+        ranked += [
+            RankedAttribute(name, values[0].score, _top_values(values), is_restating)
+            for name, values in by_name.items()
+        ]
+    return ranked
 
 
-def _top_values(
-    values: list[ValueCounts], selected: int, others: int
-) -> tuple[ValueCounts, ...]:
-    """Return the top values: overrepresented in the selection first, then underrepresented.
+def _features(
+    name: str, selected: ValueCounts, others: ValueCounts
+) -> Iterator[Feature[tuple[str, Value]]]:
+    scope, _, key = name.replace(":", ".", 1).partition(".")
+    preference = (attribute_preference(scope, key),)
+    values = selected.values.get(name, {}).keys() | others.values.get(name, {}).keys()
+    for value in sorted(values, key=str):
+        hits, other_hits = selected.count(name, value), others.count(name, value)
+        counts = Counts(hits, selected.spans, other_hits, others.spans)
+        yield Feature((name, value), counts, preference)
 
-    Overrepresented values are more actionable, even when their score is lower.
-    """
-    common = [
-        value for value in values if value.selected * others > value.others * selected
-    ]
-    rare = [
-        value for value in values if value.selected * others <= value.others * selected
-    ]
+
+def _top_values(values: Sequence[ValueDifference]) -> list[ValueDifference]:
+    """Return the top values. Overrepresented ones are more actionable, so they come first."""
+    common = [each for each in values if each.counts.rise > 0]
+    rare = [each for each in values if each.counts.rise < 0]
     slots = MAX_VALUES - min(len(rare), MAX_VALUES // 2)
-    return (*common[:slots], *rare)[:MAX_VALUES]
-
-
-def _gain(counts: ValueCounts, selected: int, others: int) -> float:
-    """Return the G statistic of a value, or 0 below the minimum support or effect size."""
-    with_value = counts.selected, counts.others
-    shares = counts.selected / selected, counts.others / others
-    if (
-        with_value[shares[1] > shares[0]] < MIN_SPANS
-        or abs(shares[0] - shares[1]) < _MIN_DIFFERENCE
-    ):
-        return 0.0
-    return 2 * float(evidence(counts.selected, selected, counts.others, others))
+    return [*common[:slots], *rare][:MAX_VALUES]

@@ -28,6 +28,7 @@ from zerostate.trace_analysis.incidents.attribution import (
 )
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
+from zerostate.trace_analysis.incidents.measure.contrast import MIN_CAUSE_EVIDENCE
 from zerostate.trace_analysis.incidents.measure.log_templates import Log
 from zerostate.trace_analysis.incidents.measure.saturation import ComparedRanges
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
@@ -39,9 +40,6 @@ from zerostate.units import NS_PER_S
 MAX_SAMPLED_SPANS: Final = 50_000
 MAX_LOGS: Final = 10_000
 _MAX_TRACES: Final = 500
-
-_MIN_SUMMARY_EVIDENCE: Final = 8.0
-"""A sentence needs more evidence than a place in the list."""
 
 
 class Causes(NamedTuple):
@@ -89,7 +87,7 @@ async def find_causes(
 
 
 def _is_certain(ranked: list[Attribution]) -> bool:
-    return bool(ranked) and ranked[0].evidence >= _MIN_SUMMARY_EVIDENCE
+    return bool(ranked) and ranked[0].evidence >= MIN_CAUSE_EVIDENCE
 
 
 async def _reasons(

@@ -8,11 +8,10 @@ from typing import Final, final
 
 from zerostate.clock import Clock
 from zerostate.stack.comparison.attribute_comparison import (
-    MIN_SPANS,
-    Counts,
-    Difference,
+    RankedAttribute,
     Value,
-    differences,
+    ValueCounts,
+    rank_attributes,
 )
 from zerostate.stack.comparison.causes import Causes, find_causes
 from zerostate.stack.comparison.failure_summary import summarise_failures
@@ -56,6 +55,7 @@ from zerostate.stack.traceql.syntax import (
     Unary,
 )
 from zerostate.stack.traceql.tree import join
+from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED
 
 MAX_VALUES: Final = 500
 """Maximum values compared per attribute: the most frequent in each set."""
@@ -189,7 +189,7 @@ class Comparer:
                 text = f"{text} {_WHOLE_SERVICE}".strip()
             body |= {"summary": text} if text else {}
         causes = Causes([], "")
-        if sets and min(selected.spans, others.spans) >= MIN_SPANS:
+        if sets and min(selected.spans, others.spans) >= MIN_AFFECTED:
             stores = (self._logs, self._metrics) if operations else (None, None)
             causes = await find_causes(self._reader, stores, sets, pairs)
         body["causes"] = causes.causes
@@ -201,7 +201,7 @@ class Comparer:
         return body
 
     async def _origins(
-        self, base: SpanSet, selection: Filter, ranked: Sequence[Difference]
+        self, base: SpanSet, selection: Filter, ranked: Sequence[RankedAttribute]
     ) -> str:
         """Summarise the selection's error origins, unless an attribute explains more."""
         score = _best_score(ranked)
@@ -220,7 +220,7 @@ class Comparer:
         selection: Filter,
         times: tuple[int, int],
         within: tuple[int, int] | None,
-    ) -> tuple[Filter | None, Filter, tuple[Counts, Counts]]:
+    ) -> tuple[Filter | None, Filter, tuple[ValueCounts, ValueCounts]]:
         """Return the narrowest scope with a baseline, the rest of `selection` and the counts."""
         splits = list(scopes(selection.condition)) if base_query is ALL_SPANS else []
         for split in splits:
@@ -237,7 +237,7 @@ class Comparer:
         selection: Filter,
         times: tuple[int, int],
         within: tuple[int, int] | None = None,
-    ) -> tuple[Counts, Counts]:
+    ) -> tuple[ValueCounts, ValueCounts]:
         fetch = partial(SpanSet(base_query, times).totals, self._reader)
         selected = Compare(selection, MAX_VALUES, *(within or (None, None)))
         page = await fetch(selected, extrapolate=False, sample_spans=SAMPLE_SPANS)
@@ -277,7 +277,9 @@ def _sides(
     return SpanSet(selected, period), SpanSet(others, times)
 
 
-def _weighted(weighted: Counts, stored: Counts, opposite: Counts) -> Counts:
+def _weighted(
+    weighted: ValueCounts, stored: ValueCounts, opposite: ValueCounts
+) -> ValueCounts:
     """Scale `weighted` to the size of `stored`, without values that few stored spans have."""
     if not stored.spans or not weighted.spans:
         return stored
@@ -286,15 +288,16 @@ def _weighted(weighted: Counts, stored: Counts, opposite: Counts) -> Counts:
         name: {
             value: count / weight
             for value, count in counts.items()
-            if max(stored.count(name, value), opposite.count(name, value)) >= MIN_SPANS
+            if max(stored.count(name, value), opposite.count(name, value))
+            >= MIN_AFFECTED
         }
         for name, counts in weighted.values.items()
     }
     cut = {name: count / weight for name, count in weighted.cut.items()}
-    return Counts(stored.spans, values, cut, weight, stored.sample)
+    return ValueCounts(stored.spans, values, cut, weight, stored.sample)
 
 
-def _sample_counts(page: SeriesPage, group: str) -> Counts:
+def _sample_counts(page: SeriesPage, group: str) -> ValueCounts:
     """Return `_counts` scaled to the size of their sample, on which significance depends."""
     counts, sample = _counts(page, group), page.samples.get(group)
     if sample is None or sample.is_complete or not counts.spans:
@@ -305,20 +308,20 @@ def _sample_counts(page: SeriesPage, group: str) -> Counts:
         for name, own in counts.values.items()
     }
     cut = {name: count / weight for name, count in counts.cut.items()}
-    return Counts(len(sample.ids), values, cut, weight, sample)
+    return ValueCounts(len(sample.ids), values, cut, weight, sample)
 
 
-def _with_sample(spans: SpanSet, counts: Counts) -> SpanSet:
+def _with_sample(spans: SpanSet, counts: ValueCounts) -> SpanSet:
     if counts.sample and counts.sample.is_of_large_range:
         return spans._replace(sample=counts.sample.ids)
     return spans
 
 
-def _stored_spans(counts: Counts) -> int:
+def _stored_spans(counts: ValueCounts) -> int:
     return counts.sample.stored_spans if counts.sample else counts.spans
 
 
-def _counts(page: SeriesPage, group: str) -> Counts:
+def _counts(page: SeriesPage, group: str) -> ValueCounts:
     """Return the value counts of one group from the series of ``compare()``."""
     values: dict[str, dict[Value, int]] = {}
     spans = 0
@@ -335,37 +338,37 @@ def _counts(page: SeriesPage, group: str) -> Counts:
         for name, value_counts in values.items()
         if len(value_counts) >= MAX_VALUES
     }
-    return Counts(spans, values, cut)
+    return ValueCounts(spans, values, cut)
 
 
 def _rank(
     selection: Filter | None,
-    selected: Counts,
-    others: Counts,
+    selected: ValueCounts,
+    others: ValueCounts,
     *,
     is_whole_service: bool = False,
-) -> tuple[Difference, ...]:
+) -> tuple[RankedAttribute, ...]:
     condition = selection.condition if selection else None
     is_redundant = redundancy_test(condition, selected, others)
     with CPU_LIMITER:
-        ranked = differences(
+        ranked = rank_attributes(
             selected, others, lambda name: is_whole_service or is_redundant(name)
         )
 
-    def is_weak_absence(difference: Difference) -> bool:
+    def is_weak_absence(difference: RankedAttribute) -> bool:
         # Usually an attribute of other spans, which says nothing about the selection.
-        return difference.score < _WEAK_SCORE and not difference.values[0].selected
+        return difference.score < _WEAK_SCORE and not difference.values[0].counts.hits
 
     return tuple(
         sorted(ranked, key=lambda item: (item.restates, is_weak_absence(item)))
     )
 
 
-def _best_score(ranked: Sequence[Difference]) -> float:
+def _best_score(ranked: Sequence[RankedAttribute]) -> float:
     return ranked[0].score if ranked and not ranked[0].restates else 0.0
 
 
-def _same_operations(selected: Counts, others: Counts) -> Filter | None:
+def _same_operations(selected: ValueCounts, others: ValueCounts) -> Filter | None:
     """Return a filter for the span names common in `selected`, unless `others` has no more."""
     names = selected.values.get("name", {})
     conditions: list[Expression] = [
@@ -379,7 +382,7 @@ def _same_operations(selected: Counts, others: Counts) -> Filter | None:
 
 
 def _difference_json(
-    difference: Difference, selected: Counts, others: Counts
+    difference: RankedAttribute, selected: ValueCounts, others: ValueCounts
 ) -> AttributeDifference:
     return {
         "attribute": difference.attribute,
@@ -387,23 +390,23 @@ def _difference_json(
         "restatesSelection": difference.restates,
         "values": [
             {
-                "value": counts.value,
-                "selection": _share(counts.selected, selected),
-                "baseline": _share(counts.others, others),
+                "value": each.subject[1],
+                "selection": _share(each.counts.hits, selected),
+                "baseline": _share(each.counts.other_hits, others),
             }
-            for counts in difference.values
+            for each in difference.values
         ],
     }
 
 
-def _size_json(counts: Counts) -> ComparedSpans:
+def _size_json(counts: ValueCounts) -> ComparedSpans:
     size = ComparedSpans(spans=round(counts.spans * counts.weight))
     if counts.sample and not counts.sample.is_complete:
         size["sampledSpans"] = counts.spans
     return size
 
 
-def _share(count: float, total: Counts) -> Share:
+def _share(count: float, total: ValueCounts) -> Share:
     return {
         "spans": round(count * total.weight),
         "share": round(count / total.spans, 4),

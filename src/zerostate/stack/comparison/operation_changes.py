@@ -37,6 +37,11 @@ from zerostate.stack.traceql.syntax import (
     SpansetExpression,
     SpansetOr,
 )
+from zerostate.trace_analysis.incidents.measure.contrast import (
+    Counts,
+    Feature,
+    contrast,
+)
 from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.statistics import is_increase
 from zerostate.trace_analysis.reading.columns.requests import RequestColumns
@@ -83,12 +88,6 @@ _ENTRY_KINDS: Final = ("server", "consumer")
 
 _MIN_CALLS: Final = 10
 """Minimum calls in both ranges; with fewer, one slow call determines the percentile."""
-
-_MIN_ERROR_INCREASE: Final = 0.05
-"""Minimum increase in the error ratio that ranks above any latency regression."""
-
-_MIN_ERRORS: Final = 3
-"""Minimum failed calls for a change; one failure in ten calls is not a trend."""
 
 _SLOWDOWN_S: Final = Scale(margin=0.001, ratio=1.5)
 """The smallest latency change that is significant."""
@@ -252,13 +251,14 @@ def _change(now: Calls, before: Calls) -> tuple[float, float]:
     Regressions are positive; errors rank above the median, and that above p95.
     """
     candidates = [(-math.inf, 0.0)]
-    more_errors = now.error_ratio - before.error_ratio
-    failing = now if more_errors > 0 else before
-    if (
-        abs(more_errors) >= _MIN_ERROR_INCREASE
-        and failing.errors / failing.weight >= _MIN_ERRORS
-    ):
-        candidates.append((3 if more_errors > 0 else -1, abs(more_errors)))
+    failures = Counts(
+        now.errors / now.weight,
+        now.stored,
+        before.errors / before.weight,
+        before.stored,
+    )
+    if contrast([Feature(None, failures)]):
+        candidates.append((3 if failures.rise > 0 else -1, abs(failures.rise)))
     latencies = [(2, before.p50_s, now.p50_s)]
     if min(now.stored, before.stored) >= _MIN_TAIL_CALLS:
         latencies.append((1, before.p95_s, now.p95_s))

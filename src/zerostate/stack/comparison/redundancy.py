@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from zerostate.stack.comparison.attribute_comparison import Counts
+from zerostate.stack.comparison.attribute_comparison import ValueCounts
 from zerostate.stack.traceql.syntax import Attribute, Expression, Intrinsic, operands
 from zerostate.stack.traceql.tree import fields_in, join
 from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS
@@ -58,7 +58,7 @@ def selects_only_services(condition: Expression | None) -> bool:
 
 
 def redundancy_test(
-    condition: Expression | None, selected: Counts, others: Counts
+    condition: Expression | None, selected: ValueCounts, others: ValueCounts
 ) -> Callable[[str], bool]:
     """Return a predicate for the scoped attribute names that are redundant with `condition`."""
     fields = field_names(condition)

@@ -1,41 +1,31 @@
 """The comparison of samples of the slow and the fast requests of an operation."""
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias
 
-from zerostate.stack.comparison.attribute_comparison import (
-    MIN_SPANS,
-    Counts,
-    Value,
-    differences,
-)
 from zerostate.stack.findings.endpoints import Operation
 from zerostate.stack.findings.trace_findings import AnalysedTrace
 from zerostate.stack.server.cpu_limiter import CPU_LIMITER
 from zerostate.stack.store import StoredSpan, Trace
-from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.model.service_identity import Service
 from zerostate.stack.store.model.span_records import columns_of
 from zerostate.stack.store.model.standard_spans import standard_span
 from zerostate.trace_analysis.incidents.attribution import Attribution, attribute
+from zerostate.trace_analysis.incidents.measure.contrast import (
+    ORIGIN_ATTRIBUTES,
+    Counts,
+    Feature,
+    attribute_preference,
+    contrast,
+)
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.reasons.attributes import plain_value
+from zerostate.trace_analysis.incidents.shared.thresholds import CERTAIN_SHARE
 from zerostate.trace_analysis.reading.columns.spans import Spans, keys_of
 from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS
 from zerostate.trace_analysis.reading.roles import operation_name
 from zerostate.trace_analysis.reading.tables import conventions as keys
-
-_MIN_SHARE: Final = 0.5
-"""Minimum share of the slow requests that must have the value."""
-
-_RESOURCE_KEYS: Final = [
-    key
-    for field in ("version", "instance", "host", "zone")
-    for key in ORIGIN_KEYS[field]
-    if key not in keys.EPHEMERAL
-]
-
 
 _ByOperation: TypeAlias = defaultdict[Operation, list[StoredSpan]]
 
@@ -114,18 +104,27 @@ def has_suspects(slow: Sequence[Trace], fast: Sequence[Trace]) -> bool:
 def _suspects(
     operation: Operation, slow: Sequence[StoredSpan], fast: Sequence[StoredSpan]
 ) -> Iterator[Suspect]:
-    if min(len(slow), len(fast)) < MIN_SPANS:
-        return
-    ranked = sorted(
-        differences(_counts(slow), _counts(fast)),
-        key=lambda each: (each.attribute != f"resource.{VERSION_KEY}", -each.score),
-    )
-    for difference in ranked:
-        top = difference.values[0]
-        share = top.selected / len(slow)
-        if share >= _MIN_SHARE and share > top.others / len(fast):
-            scope, _, key = difference.attribute.partition(".")
-            yield Suspect(operation, scope, key, str(top.value))
+    """Yield the values that most slow spans have, and significantly fewer fast ones."""
+    starts_ns = defaultdict[Suspect, tuple[list[int], list[int]]](lambda: ([], []))
+    for side, rows in enumerate((slow, fast)):
+        for row in rows:
+            for value in _values(row):
+                starts_ns[Suspect(operation, *value)][side].append(row.span.start_ns)
+    features = []
+    for suspect, (hits_ns, other_hits_ns) in starts_ns.items():
+        others = len(fast)
+        if suspect.scope == "resource" and suspect.key not in ORIGIN_KEYS["version"]:
+            # Every restart replaces an instance, so only concurrent requests can single one out.
+            own_ns = hits_ns + other_hits_ns
+            others = sum(
+                min(own_ns) <= row.span.start_ns <= max(own_ns) for row in fast
+            )
+        counts = Counts(len(hits_ns), len(slow), len(other_hits_ns), others)
+        preference = (attribute_preference(suspect.scope, suspect.key),)
+        features.append(Feature(suspect, counts, preference))
+    for found in contrast(features):
+        if found.counts.rise > 0 and found.counts.hits >= CERTAIN_SHARE * len(slow):
+            yield found.subject
 
 
 def _operation_of(trace: AnalysedTrace, index: int) -> Operation:
@@ -190,7 +189,7 @@ def _examples(
 
 def _values(row: StoredSpan) -> Iterator[tuple[str, str, str]]:
     resource = dict(row.origin.resource.attributes)
-    for key in _RESOURCE_KEYS:
+    for key in ORIGIN_ATTRIBUTES:
         if isinstance(text := resource.get(key), str):
             yield "resource", key, text
     for key, value in row.span.attributes:
@@ -201,11 +200,3 @@ def _values(row: StoredSpan) -> Iterator[tuple[str, str, str]]:
 
 def _has(row: StoredSpan, suspect: Suspect) -> bool:
     return (suspect.scope, suspect.key, suspect.value) in _values(row)
-
-
-def _counts(rows: Sequence[StoredSpan]) -> Counts:
-    values: defaultdict[str, Counter[Value]] = defaultdict(Counter)
-    for row in rows:
-        for scope, key, text in _values(row):
-            values[f"{scope}.{key}"][text] += 1
-    return Counts(len(rows), values)

@@ -227,9 +227,10 @@ class LatencyAnalyser:
             )
         )
         # The newest slow requests may all stem from one stall.
-        sample = await self._analysis.sampled_traces(slow, _SLOW_TRACES)
-        ids = sample.trace_ids, await self._analysis.newest_traces(fast, _FAST_TRACES)
-        samples = [await sample_traces(self._analysis, each) for each in ids]
+        samples = []
+        for spans, count in ((slow, _SLOW_TRACES), (fast, _FAST_TRACES)):
+            sample = await self._analysis.sampled_traces(spans, count)
+            samples.append(await sample_traces(self._analysis, sample.trace_ids))
         if not await asyncio.to_thread(has_suspects, *samples):
             return None
         comparison = await asyncio.to_thread(Comparison, operation, *samples)

@@ -19,6 +19,11 @@ from zerostate.trace_analysis.incidents.impact.symptoms import (
     measured,
 )
 from zerostate.trace_analysis.incidents.measure.charges import Charges, Series, Signal
+from zerostate.trace_analysis.incidents.measure.contrast import (
+    Counts,
+    Feature,
+    contrast,
+)
 from zerostate.trace_analysis.incidents.measure.forest import charges_of
 from zerostate.trace_analysis.incidents.measure.log_templates import (
     Deviation,
@@ -28,7 +33,7 @@ from zerostate.trace_analysis.incidents.measure.log_templates import (
 )
 from zerostate.trace_analysis.incidents.measure.saturation import Meters
 from zerostate.trace_analysis.incidents.measure.scales import Scale
-from zerostate.trace_analysis.incidents.measure.statistics import evidence, median
+from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.measure.tracks import Effect
 from zerostate.trace_analysis.incidents.reasons.context import ReasonContext
@@ -45,8 +50,6 @@ from zerostate.trace_analysis.reading.columns.spans import Array, Spans, find, r
 from zerostate.trace_analysis.reading.tables import conventions
 
 MAX_CAUSES: Final = 10
-MIN_EVIDENCE: Final = 5.0
-"""The log-likelihood ratio from which a difference is listed; 4 of 4 against 0 of 4 reach it."""
 
 _CERTAINTY: Final = 50.0
 """Below this evidence, a cause ranks lower in proportion, because it may be noise."""
@@ -176,13 +179,13 @@ class _Test(NamedTuple):
     """The comparison of one series in the selected traces with the same series in the baseline.
 
     Attributes:
-        counts: The abnormal and all observations of the selection, then of the baseline.
+        counts: Its hits are the abnormal observations.
         shares: The share of its trace's time that each abnormal row added.
         surprise: The sum of the logarithms of the factors by which they exceed the limit.
     """
 
     symptom: Symptom
-    counts: tuple[int, int, int, int]
+    counts: Counts
     shares: Array
     surprise: float
 
@@ -217,7 +220,7 @@ def _tests(now: Timeline, before: Timeline) -> Iterator[_Test]:
             hits = rows[is_valid][is_hit]
             yield _Test(
                 Symptom(code, series, effect, hits, usual[was_valid]),
-                (len(hits), count, usual_hits, len(usual_values)),
+                Counts(len(hits), count, usual_hits, len(usual_values)),
                 shares[is_hit],
                 np.log(factors).sum() * (effect is Effect.SLOW and not is_new),
             )
@@ -230,32 +233,32 @@ def _symptoms(
 
     Operations that use the same subsystem are also tested together, so a rare one can qualify.
     """
-    pools = defaultdict(list)
-    for test in _tests(now, before):
-        pools[test.symptom.series[3:], test.symptom.effect].append(test)
-    for pool in pools.values():
-        pooled = _evidence(pool)
-        for test in pool:
-            hits, count, usual_hits, base = test.counts
-            rise = hits / count - usual_hits / base
-            if rise >= MIN_SHARE and test.shares.mean() >= _MIN_TIME_SHARE:
-                strength = max(pooled, _evidence([test]))
-                if strength >= MIN_EVIDENCE:
-                    yield test.symptom, float(test.shares.sum() * rise), strength
+    tests, pools = list(_tests(now, before)), defaultdict(list)
+    for at, test in enumerate(tests):
+        pools[test.symptom.series[3:], test.symptom.effect].append(at)
+    groups = [*((at,) for at in range(len(tests))), *map(tuple, pools.values())]
+    features = (_feature(tests, group) for group in dict.fromkeys(groups))
+    strengths = defaultdict[int, float](float)
+    for found in contrast([each for each in features if each.counts.rise > 0]):
+        for at in found.subject:
+            strengths[at] = max(strengths[at], found.evidence)
+    for at, strength in sorted(strengths.items()):
+        symptom, counts, shares, _ = tests[at]
+        if counts.rise >= MIN_SHARE and shares.mean() >= _MIN_TIME_SHARE:
+            yield symptom, float(shares.sum() * counts.rise), strength
 
 
-def _evidence(tests: Sequence[_Test]) -> float:
-    """Return the log-likelihood ratio that the selection is abnormal more often than the baseline.
+def _feature(
+    tests: Sequence[_Test], group: tuple[int, ...]
+) -> Feature[tuple[int, ...]]:
+    """Pool the tests with the indices `group`.
 
     Extreme durations add evidence: one that is k times the baseline's maximum counts as k times as
     rare.
     """
-    hits, count, usual, base = np.sum([each.counts for each in tests], axis=0)
-    rise = hits / count - usual / base
-    if rise < MIN_SHARE or hits == 1:
-        return 0
-    surprise = sum(each.surprise for each in tests)
-    return float(evidence(hits, count, usual, base) + surprise * rise)
+    counts = Counts(*np.sum([tests[at].counts for at in group], axis=0).tolist())
+    surprise = sum(tests[at].surprise for at in group)
+    return Feature(group, counts, prior=float(surprise * counts.rise))
 
 
 def _of_symptom(  # noqa: PLR0917  # private

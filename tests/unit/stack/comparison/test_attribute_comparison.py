@@ -5,7 +5,7 @@ from collections import Counter, defaultdict
 
 import pytest
 
-from zerostate.stack.comparison.attribute_comparison import Counts, differences
+from zerostate.stack.comparison.attribute_comparison import ValueCounts, rank_attributes
 
 
 def _noise(random_: random.Random, number: int) -> dict[str, str]:
@@ -20,12 +20,12 @@ def _noise(random_: random.Random, number: int) -> dict[str, str]:
     }
 
 
-def _counts(spans: list[dict[str, str]]) -> Counts:
+def _counts(spans: list[dict[str, str]]) -> ValueCounts:
     values = defaultdict(Counter)
     for span in spans:
         for name, value in span.items():
             values[name][value] += 1
-    return Counts(len(spans), values)
+    return ValueCounts(len(spans), values)
 
 
 def _sets(seed, *, spans, cause, fails_with, fails_without):
@@ -60,11 +60,11 @@ def test_causal_attribute_ranks_first(seed, spans, share, fails_with, fails_with
         fails_without=fails_without,
     )
 
-    best, *rest = differences(failed, others)
+    best, *rest = rank_attributes(failed, others)
 
     assert best.attribute == "version"
-    assert {counts.value for counts in best.values} <= {"2.1", "fine"}
-    assert "2.1" in {counts.value for counts in best.values}
+    assert {each.subject[1] for each in best.values} <= {"2.1", "fine"}
+    assert "2.1" in {each.subject[1] for each in best.values}
     assert rest == []
 
 
@@ -79,25 +79,25 @@ def test_independent_attributes_are_not_reported(seed, spans):
         fails_without=0.1,
     )
 
-    assert differences(failed, others) == ()
+    assert rank_attributes(failed, others) == []
 
 
 def test_value_below_minimum_support_is_ignored():
-    others = Counts(10**6, {"host": {"a": 10**6}})
+    others = ValueCounts(10**6, {"host": {"a": 10**6}})
 
-    assert differences(Counts(1, {"host": {"b": 1}}), others) == ()
-    assert differences(Counts(2, {"host": {"b": 2}}), others) == ()
-    assert differences(Counts(4, {"host": {"b": 4}}), others) != ()
+    assert rank_attributes(ValueCounts(1, {"host": {"b": 1}}), others) == []
+    assert rank_attributes(ValueCounts(2, {"host": {"b": 2}}), others) == []
+    assert rank_attributes(ValueCounts(4, {"host": {"b": 4}}), others) != []
 
 
 def test_underrepresented_value_is_reported():
-    selected = Counts(100, {"cache": {"hit": 2, "miss": 98}})
-    others = Counts(1_000, {"cache": {"hit": 900, "miss": 100}})
+    selected = ValueCounts(100, {"cache": {"hit": 2, "miss": 98}})
+    others = ValueCounts(1_000, {"cache": {"hit": 900, "miss": 100}})
 
-    [difference] = differences(selected, others)
+    [difference] = rank_attributes(selected, others)
 
     assert {
-        (counts.value, counts.selected, counts.others) for counts in difference.values
+        (e.subject[1], e.counts.hits, e.counts.other_hits) for e in difference.values
     } == {
         ("hit", 2, 900),
         ("miss", 98, 100),
@@ -105,21 +105,23 @@ def test_underrepresented_value_is_reported():
 
 
 def test_truncated_count_uses_upper_bound():
-    selected = Counts(100, {"customer": {"a": 6}})
+    selected = ValueCounts(100, {"customer": {"a": 6}})
     known = {"customer": {str(number): 60 for number in range(10)}}
 
-    [difference] = differences(selected, Counts(1_000, known))
+    [difference] = rank_attributes(selected, ValueCounts(1_000, known))
     assert [
-        (counts.value, counts.selected, counts.others) for counts in difference.values
+        (e.subject[1], e.counts.hits, e.counts.other_hits) for e in difference.values
     ] == [("a", 6, 0)]
-    assert differences(selected, Counts(1_000, known, {"customer": 60})) == ()
+    assert rank_attributes(selected, ValueCounts(1_000, known, {"customer": 60})) == []
 
 
 def test_redundant_attribute_ranks_last():
-    selected = Counts(100, {"status": {"error": 100}, "version": {"2": 90, "1": 10}})
-    others = Counts(100, {"status": {"ok": 100}, "version": {"2": 10, "1": 90}})
+    selected = ValueCounts(
+        100, {"status": {"error": 100}, "version": {"2": 90, "1": 10}}
+    )
+    others = ValueCounts(100, {"status": {"ok": 100}, "version": {"2": 10, "1": 90}})
 
-    first, last = differences(selected, others, "status".__eq__)
+    first, last = rank_attributes(selected, others, "status".__eq__)
 
     assert (first.attribute, last.attribute) == ("version", "status")
     assert last.restates
@@ -128,19 +130,19 @@ def test_redundant_attribute_ranks_last():
 
 @pytest.mark.parametrize("spans", [0, 10])
 def test_empty_set_has_no_differences(spans):
-    populated, empty = Counts(spans, {"a": {"b": spans}}), Counts(0, {})
+    populated, empty = ValueCounts(spans, {"a": {"b": spans}}), ValueCounts(0, {})
 
-    assert differences(populated, empty) == differences(empty, populated) == ()
+    assert rank_attributes(populated, empty) == rank_attributes(empty, populated) == []
 
 
 def test_overrepresented_values_precede_underrepresented():
     steps = {f"step {number}": 500 for number in range(10)}
-    selected = Counts(5000, {"name": steps})
-    others = Counts(10_000, {"name": steps | {"health": 5000}})
+    selected = ValueCounts(5000, {"name": steps})
+    others = ValueCounts(10_000, {"name": steps | {"health": 5000}})
 
-    [difference] = differences(selected, others)
+    [difference] = rank_attributes(selected, others)
 
-    assert [counts.value for counts in difference.values] == [
+    assert [each.subject[1] for each in difference.values] == [
         *list(steps)[:4],
         "health",
     ]

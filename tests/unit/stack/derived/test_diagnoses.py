@@ -178,6 +178,24 @@ def test_only_the_later_version_is_a_regression(old_ms, new_ms, expected):
 
 
 @pytest.mark.parametrize(
+    ("slow_s", "expected"),
+    [(range(1, 41, 2), ["service.instance.id = b"]), (range(21, 41), [])],
+    ids=["replica", "restart"],
+)
+def test_slow_instance_is_found_only_beside_a_fast_one(slow_s, expected):
+    def instance(name, times_s, duration_ms):
+        fields = {"duration_ms": duration_ms, "kind": SpanKind.SERVER}
+        spans = (span(n, 1, "GET /", start_ms=n * 1000, **fields) for n in times_s)
+        return of_service("shop", *spans, resource=(("service.instance.id", name),))
+
+    fast_s = [each for each in range(1, 41) if each not in slow_s]
+
+    body = _get("findings", instance("a", fast_s, 10), instance("b", slow_s, 900))
+
+    assert [each["subject"] for each in body["findings"]] == expected
+
+
+@pytest.mark.parametrize(
     ("key", "is_found"), [("portfolio", True), ("thread.name", False)]
 )
 def test_slow_attribute_is_not_an_incidental_one(key, is_found):

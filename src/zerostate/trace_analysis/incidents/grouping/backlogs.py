@@ -22,7 +22,10 @@ from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import consumers, lacks_callee
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.contrast import MAX_VALUES, Confinement
+from zerostate.trace_analysis.incidents.measure.confinement import (
+    MAX_VALUES,
+    Confinement,
+)
 from zerostate.trace_analysis.incidents.measure.scales import WAIT
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
@@ -201,9 +204,7 @@ def _stuck_instances(timeline: Timeline, backlog: Loss) -> Confinement | None:
         or np.isin(instances[is_meanwhile], names).any()
     ):
         return None
-    return Confinement(
-        len(late), len(late), 0, others, 0, is_new=False, values=tuple(names.tolist())
-    )
+    return Confinement(len(late), len(late), 0, others, values=tuple(names.tolist()))
 
 
 def occupation(timeline: Timeline, backlog: Loss) -> Occupation | None:

@@ -1,168 +1,154 @@
-"""The search for the values, such as a version or two hosts, that the affected requests have.
+"""The test and the ranking of the features that distinguish a selection from its baseline.
 
-Requests without an attribute are omitted from its comparison, because a request that
-fails early may never have recorded it.
+Comparisons, findings and the reasons of incidents only choose the two sets and count their
+features, such as attribute values, log messages or slow calls.
 """
 
 import math
-from typing import Final, NamedTuple
+from collections.abc import Sequence
+from typing import Final, Generic, NamedTuple, TypeVar
 
 import numpy as np
 
 from zerostate.trace_analysis.incidents.measure.statistics import evidence
-from zerostate.trace_analysis.incidents.shared.thresholds import (
-    MIN_AFFECTED,
-    MIN_BASELINE,
-    MOST_SHARE,
+from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED, MIN_SHARE
+from zerostate.trace_analysis.reading.origin import ORIGIN_KEYS
+from zerostate.trace_analysis.reading.tables.conventions import EPHEMERAL
+
+MIN_CAUSE_EVIDENCE: Final = 8.0
+"""Naming a cause needs more evidence than listing a difference."""
+
+_MIN_CAUSE_ODDS_RATIO: Final = 6
+
+_SIMILAR_EVIDENCE: Final = 0.85
+"""Features with this share of another's evidence separate the sets about equally well."""
+
+ORIGIN_ATTRIBUTES: Final = sorted(
+    (e for name in ("version", "instance", "host", "zone") for e in ORIGIN_KEYS[name]),
+    key=EPHEMERAL.__contains__,
 )
-from zerostate.trace_analysis.reading.columns.spans import Array
+"""The resource attributes that can cause a fault, the most useful first. A random instance
+id says less than the host that comes with it."""
 
-MIN_CONFINEMENT_EVIDENCE: Final = 8.0
-
-MAX_VALUES: Final = 5
-"""A longer list of hosts or tenants explains nothing."""
-
-EARLIEST: Final = 10
-"""A value that merely arrived during a fault is missing from this many first requests."""
-
-_MIN_COVERAGE: Final = 0.85
-"""The other affected requests are the usual failures and stalls."""
-
-_MIN_ODDS_RATIO: Final = 6
+_Subject = TypeVar("_Subject")
 
 
-class ComparedRequests(NamedTuple):
-    """Requests in time order, from during a fault and from before it.
+class Counts(NamedTuple):
+    """`hits` of `size` selected items have a feature, against `other_hits` of `others`."""
 
-    Attributes:
-        weights: The number of recorded requests for which each one stands.
-        operations: A code for each operation. Values are compared only within one.
-    """
-
-    is_affected: Array
-    is_earlier: Array
-    weights: Array
-    operations: Array
-
-
-class Confinement(NamedTuple):
-    """The evidence that a fault is confined to requests with an attribute value, such as one host.
-
-    `hits` of `size` affected requests have the value, against `other_hits` of `others`.
-
-    Attributes:
-        is_new: Whether the value first appeared with the fault.
-        is_against_past: Whether the others are earlier requests, because too few
-            concurrent ones have another value.
-    """
-
-    hits: int
-    size: int
-    other_hits: int
-    others: int
-    evidence: float
-    is_new: bool
-    is_against_past: bool = False
-    values: tuple[str, ...] = ()
+    hits: float
+    size: float
+    other_hits: float
+    others: float
 
     @property
-    def counts(self) -> dict[str, int]:
-        return dict(zip(self._fields, self[:4], strict=False))
+    def rise(self) -> float:
+        """The feature's share of the selection minus that of the baseline."""
+        return self.hits / self.size - self.other_hits / self.others
+
+    @property
+    def odds_ratio(self) -> float:
+        odds = (self.hits + 0.5) / (self.size - self.hits + 0.5)
+        return odds * (self.others - self.other_hits + 0.5) / (self.other_hits + 0.5)
 
 
-def typical_values(requests: ComparedRequests, rows: Array, codes: Array) -> list[int]:
-    """Return the value that is most typical of the affected requests, and those like it.
+class Feature(NamedTuple, Generic[_Subject]):
+    """Something that each item of two sets has or lacks.
 
-    `rows` and `codes` are distinct pairs of a request and one of its values. Values are
-    ranked by how much their share of the affected requests exceeds that of the others.
+    Attributes:
+        counts: Of stored items, because sampling weights add no evidence.
+        preference: Among features that separate the sets about equally well, the lowest
+            ranks first.
+        strata: The counts within each operation, if the feature must be more common within
+            them too. Otherwise it may only identify the operation that suffers most.
+        prior: Evidence from outside the counts, for or against the feature.
     """
-    is_affected = requests.is_affected[rows]
-    hits, others = (np.bincount(codes, each) for each in (is_affected, ~is_affected))
-    size, other_size = (len(np.unique(rows[e])) for e in (is_affected, ~is_affected))
-    gains = hits - others * size / max(other_size, 1)
-    best, *further = np.lexsort((-hits, -gains, hits == 0))[: MAX_VALUES + 1].tolist()
-    chosen = [best]
-    for code in further:
-        covered = len(np.unique(rows[is_affected & np.isin(codes, chosen)]))
-        # The usual stalls hit every value, but a far smaller share of its requests.
-        shares = hits[[code, best]] / np.maximum((hits + others)[[code, best]], 1)
-        is_alike = hits[code] >= MIN_AFFECTED and shares[0] >= shares[1] / 2
-        if covered < size and gains[code] > 0 and is_alike:
-            chosen.append(code)
-    # A truncated list would clear the values that it omits.
-    return chosen if len(chosen) <= MAX_VALUES else [best]
+
+    subject: _Subject
+    counts: Counts
+    preference: tuple[int, ...] = ()
+    strata: Sequence[Counts] = ()
+    prior: float = 0
 
 
-def chance_of(chosen: int, candidates: int) -> float:
-    """Return the extra evidence required to blame `chosen` of `candidates` attribute values.
+class Difference(NamedTuple, Generic[_Subject]):
+    """A feature that is significantly more or less common in the selection.
 
-    This corrects for multiple comparisons: among many hosts, some pair fits the failures by chance.
+    Attributes:
+        evidence: The log-likelihood ratio against chance.
+        score: From 0 for a barely significant difference to 1 for a complete separation.
+        is_decisive: Whether the feature is so much more common that it may be named as a cause.
     """
-    return math.log(math.comb(candidates, chosen)) if chosen > 1 else 0
+
+    subject: _Subject
+    counts: Counts
+    evidence: float
+    score: float
+    is_decisive: bool
 
 
-def confinement(
-    requests: ComparedRequests,
-    has_value: Array,
-    has_key: Array,
-    min_evidence: float = MIN_CONFINEMENT_EVIDENCE,
-) -> Confinement | None:
-    """Test whether a fault is confined to requests with one attribute value, such as a tenant.
+def contrast(features: Sequence[Feature[_Subject]]) -> list[Difference[_Subject]]:
+    """Return the features that distinguish the two sets, the best explanation first.
 
-    Return the supporting counts, or None if it is not.
-
-    The absence of the key proves nothing, because a request that fails early lacks spans.
+    The more features are tested, the likelier it is that one fits by chance, so each needs
+    more evidence. Unique ids therefore never differ. Equal features keep their order.
     """
-    affected = has_value[requests.is_affected]
-    is_other = has_key & ~requests.is_affected
-    concurrent = has_value[is_other & ~requests.is_earlier]
-    is_exclusive = len(concurrent) >= MIN_BASELINE and not concurrent.any()
-    # The usual slow requests count as affected too, so a value that no healthy one has needs less.
-    coverage = MOST_SHARE if is_exclusive else _MIN_COVERAGE
-    if affected.sum() < max(MIN_AFFECTED, coverage * len(affected)):
-        return None
-    is_earlier = is_other & requests.is_earlier
-    is_new = _is_new(requests, has_value, is_earlier)
-    for is_compared in (is_other & ~is_earlier, is_earlier & is_new):
-        others = has_value[is_compared]
-        counts = int(affected.sum()), len(affected), int(others.sum()), len(others)
-        if _odds_ratio(*counts) >= _MIN_ODDS_RATIO:
-            within = _evidence_within_operations(requests, has_value, is_compared)
-            score = min(float(evidence(*counts)), within)
-            if score >= min_evidence:
-                is_against_past = bool(requests.is_earlier[is_compared].any())
-                return Confinement(*counts, score, is_new, is_against_past)
-    return None
+    material = [each for each in features if _is_material(each.counts)]
+    if not material:
+        return []
+    chance = math.log(len(features))
+    hits, size, other_hits, others = np.array([e.counts for e in material], float).T
+    overall = evidence(hits, size, other_hits, others).tolist()
+    complete = evidence(size, size, 0, others).tolist()
+    found = []
+    for feature, own, highest in zip(material, overall, complete, strict=True):
+        counts = feature.counts
+        # Rounded, so that a value and its complement have exactly equal evidence.
+        strength = round(min(own, _within(feature.strata)) + feature.prior, 6)
+        # The Bayesian information criterion for one more parameter.
+        surplus = strength - chance - math.log(counts.size + counts.others) / 2
+        if surplus > 0:
+            is_decisive = (
+                strength - chance >= MIN_CAUSE_EVIDENCE
+                and counts.odds_ratio >= _MIN_CAUSE_ODDS_RATIO
+            )
+            score = min(surplus / highest, 1)
+            difference = Difference(
+                feature.subject, counts, strength, score, is_decisive
+            )
+            found.append((feature.preference, difference))
+    return _ranked(found)
 
 
-def _odds_ratio(hits: int, size: int, other_hits: int, others: int) -> float:
-    odds = (hits + 0.5) / (size - hits + 0.5)
-    return odds * (others - other_hits + 0.5) / (other_hits + 0.5)
+def attribute_preference(scope: str, name: str) -> int:
+    """Return the rank of an attribute as an explanation: flags, origins, requests, the rest."""
+    if scope == "flag":
+        return -1
+    if scope == "resource" and name in ORIGIN_ATTRIBUTES:
+        return ORIGIN_ATTRIBUTES.index(name)
+    return len(ORIGIN_ATTRIBUTES) + (scope in ("resource", "instrumentation"))
 
 
-def _evidence_within_operations(
-    requests: ComparedRequests, has_value: Array, is_compared: Array
-) -> float:
-    total = 0.0
-    for code in np.unique(requests.operations[requests.is_affected]).tolist():
-        is_own = requests.operations == code
-        now, others = (
-            has_value[is_own & each] for each in (requests.is_affected, is_compared)
-        )
-        if len(others) and now.mean() > others.mean():
-            total += float(evidence(now.sum(), len(now), others.sum(), len(others)))
-    return total
-
-
-def _is_new(requests: ComparedRequests, has_value: Array, is_earlier: Array) -> bool:
-    """Return whether an attribute value, such as a version, first appeared when the fault began."""
-    earliest = has_value[requests.is_affected][:EARLIEST]
-    if (
-        np.count_nonzero(is_earlier & ~has_value) < MIN_AFFECTED
-        or earliest.mean() < MOST_SHARE
-    ):
+def _is_material(counts: Counts) -> bool:
+    if min(counts.size, counts.others) < MIN_AFFECTED:
         return False
-    # Earlier requests that were healthy with the value show that something else changed.
-    weights = requests.weights * has_value
-    share = weights[requests.is_affected].sum() / weights[~requests.is_earlier].sum()
-    return bool(weights[is_earlier].sum() * share <= MIN_AFFECTED + 1)
+    support = counts.hits if counts.rise > 0 else counts.other_hits
+    return support >= MIN_AFFECTED and abs(counts.rise) >= MIN_SHARE
+
+
+def _within(strata: Sequence[Counts]) -> float:
+    if not strata:
+        return math.inf
+    return sum(float(evidence(*e)) for e in strata if e.others and e.rise > 0)
+
+
+def _ranked(
+    found: Sequence[tuple[tuple[int, ...], Difference[_Subject]]],
+) -> list[Difference[_Subject]]:
+    """Sort differences into tiers of similar evidence, and each tier by preference."""
+    keyed, tier = [], math.inf
+    for preference, each in sorted(found, key=lambda pair: -pair[1].evidence):
+        if each.evidence < _SIMILAR_EVIDENCE * tier:
+            tier = each.evidence
+        keyed.append(((-tier, preference), each))
+    return [each for _, each in sorted(keyed, key=lambda pair: pair[0])]

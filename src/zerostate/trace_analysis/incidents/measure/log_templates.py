@@ -8,8 +8,12 @@ from typing import Final, NamedTuple, TypeAlias
 import numpy as np
 
 from zerostate.trace_analysis.incidents.measure.charges import Series
+from zerostate.trace_analysis.incidents.measure.contrast import (
+    Counts,
+    Feature,
+    contrast,
+)
 from zerostate.trace_analysis.incidents.measure.forest import request_keys
-from zerostate.trace_analysis.incidents.measure.statistics import evidence
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.reading.columns.spans import Array, Spans, find, keys_of
 from zerostate.trace_analysis.reading.log_messages import message_of
@@ -24,7 +28,6 @@ _LOCATION: Final = re.compile(r"[A-Za-z][\w$]*(?:\.[a-z]{1,5}:|#)[0-9]{1,5}\b")
 _VALUE: Final = re.compile(r"""'[^']*'|"[^"]*"(?!:)|=\S+|[\w.:/-]*[0-9@][\w.:/-]*""")
 _WORD: Final = re.compile(r"[^\W\d]+")
 
-_MIN_EVIDENCE: Final = 4.0
 _MAX_RARE_SHARE: Final = 0.1
 """An event is a deviation if at most this share of the baseline's requests has it."""
 
@@ -97,25 +100,26 @@ def deviations(
             Counter(template for own in each for template in own)
             for each in (now, before)
         )
-        for template in sorted(counts | usual_counts) if now and before else ():
-            hits, usual = counts[template], usual_counts[template]
-            if is_missing := hits * len(before) < usual * len(now):
-                hits, usual = len(now) - hits, len(before) - usual
-            score = float(evidence(hits, len(now), usual, len(before)))
+        features = [
+            Feature(
+                each, Counts(counts[each], len(now), usual_counts[each], len(before))
+            )
+            for each in sorted(counts | usual_counts)
+        ]
+        for found in contrast(features):
+            template, is_warning = found.subject
+            is_missing = found.counts.rise < 0
+            deviates, usual = (
+                np.array([(found.subject in own) != is_missing for own in each])
+                for each in (now, before)
+            )
             # A new informational record mostly reflects new data, such as a first order.
-            is_sign = is_missing or template[1]
-            if (
-                is_sign
-                and score >= _MIN_EVIDENCE
-                and usual <= _MAX_RARE_SHARE * len(before)
-            ):
-                deviates = [(template in own) != is_missing for own in now]
-                series = baseline.series[code]
+            if (is_missing or is_warning) and usual.mean() <= _MAX_RARE_SHARE:
                 yield Deviation(
-                    series,
-                    template[0],
+                    baseline.series[code],
+                    template,
                     is_missing,
                     rows[deviates],
-                    score,
-                    hits / len(now),
+                    found.evidence,
+                    float(deviates.mean()),
                 )

@@ -12,14 +12,15 @@ import numpy as np
 
 from zerostate._base.caches import memoise
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
-from zerostate.trace_analysis.incidents.measure.contrast import (
-    MIN_CONFINEMENT_EVIDENCE,
+from zerostate.trace_analysis.incidents.measure.confinement import (
     ComparedRequests,
+    Condition,
     Confinement,
     chance_of,
     confinement,
     typical_values,
 )
+from zerostate.trace_analysis.incidents.measure.contrast import attribute_preference
 from zerostate.trace_analysis.incidents.measure.selectors import attribute_filter
 from zerostate.trace_analysis.incidents.reasons.context import (
     ReasonContext,
@@ -54,12 +55,6 @@ _MAX_TREND: Final = 0.6
 _MIN_CODE_DIGITS: Final = 4
 """Shorter numbers often have the same number of digits by chance."""
 
-_SIMILAR_EVIDENCE: Final = 0.85
-"""Among values that separate the requests about equally well, the most useful is named."""
-
-_RESOURCE_ORDER: Final = [
-    key for name in ("version", "instance", "host", "zone") for key in ORIGIN_KEYS[name]
-]
 _CALL_KEYS: Final = frozenset(
     (
         *(*conventions.CALL_KEYS, *conventions.URL_PATH, *message_keys.MESSAGE_ID),
@@ -165,44 +160,12 @@ class Candidate(NamedTuple):
 @rule
 def shared_value(context: ReasonContext) -> Reasons:
     """Yield the value that best separates the affected requests from the others."""
-    sample, tested = context.sample, list(candidates(context, context.sample))
-    is_read = context.is_read(sample)
-    requests = sample.requests._replace(operations=_operations(context))
-    requests = ComparedRequests(*(each[is_read] for each in requests))
-    # The more values are tried, the likelier it is that one fits by chance.
-    min_evidence = MIN_CONFINEMENT_EVIDENCE + math.log(len(tested) or 1)
-    found = [
-        (each, proof)
-        for each in tested
-        if (
-            proof := confinement(
-                requests,
-                each.has_value[is_read],
-                each.has_step[is_read],
-                min_evidence + each.chance,
-            )
-        )
-        and not _is_incidental(context, each, proof)
-    ]
-    found = [each for each in found if not each[1].is_against_past] or found
-    if not found:
+    if not (found := _best_candidate(context)):
         return unmet(
             "no attribute value separates the affected requests, or it is incidental",
-            values=len(tested),
-            requests=len(requests.weights),
-            min_evidence=min_evidence,
+            requests=int(context.is_read(context.sample).sum()),
         )
-    enough = _SIMILAR_EVIDENCE * max(proof.evidence for _, proof in found)
-    best, proof = min(
-        (each for each in found if each[1].evidence >= enough),
-        key=lambda each: (
-            len(each[0].values),
-            _rank(context, each[0]),
-            -each[1].evidence,
-            not each[0].has_identifying_key,
-            each[0].key,
-        ),
-    )
+    best, proof = found
     service, evidence = best.key.service, context.counts(proof, best.conditions())
     query = _log_query(context, best) or context.query(*best.conditions())
     if _is_version(best.key):
@@ -218,6 +181,33 @@ def shared_value(context: ReasonContext) -> Reasons:
             evidence,
             query,
         )
+    return None
+
+
+def _best_candidate(context: ReasonContext) -> tuple[Candidate, Confinement] | None:
+    is_read = context.is_read(context.sample)
+    requests = context.sample.requests._replace(operations=_operations(context))
+    requests = ComparedRequests(*(each[is_read] for each in requests))
+    ordered = sorted(
+        candidates(context, context.sample), key=lambda e: not e.has_identifying_key
+    )
+    for is_past in (False, True):
+        tested = [
+            e
+            for e in ordered
+            if not _is_incidental(context, e, is_against_past=is_past)
+        ]
+        conditions = [
+            Condition(
+                each.has_value[is_read],
+                each.has_step[is_read],
+                _preference(context, each),
+                prior=-each.chance,
+            )
+            for each in tested
+        ]
+        if found := confinement(requests, conditions, is_against_past=is_past):
+            return tested[found[0]], found[1]
     return None
 
 
@@ -242,13 +232,13 @@ def is_result(context: ReasonContext, key: AttributeKey) -> bool:
 
 
 def _is_incidental(
-    context: ReasonContext, candidate: Candidate, proof: Confinement
+    context: ReasonContext, candidate: Candidate, *, is_against_past: bool
 ) -> bool:
     """Return whether an attribute value only accompanies a fault, or repeats its known cause."""
     key = candidate.key
     if key.scope != "resource":
         # A failed request has a shorter response, and a new process may have new values.
-        is_added = proof.is_against_past and (
+        is_added = is_against_past and (
             bool(context.suspect.value) or candidate.is_of_process
         )
         is_its_address = key.name in _CALLEE_KEYS and bool(context.suspect.value)
@@ -261,23 +251,13 @@ def _is_incidental(
     is_tested = _is_version(key) and any(
         each.change and each.series.service == key.service for each in context.alike
     )
-    return (
-        is_stated
-        or (is_tested and proof.is_against_past)
-        or (proof.is_against_past and not _is_version(key))
-    )
+    return is_stated or (is_against_past and (is_tested or not _is_version(key)))
 
 
-def _rank(context: ReasonContext, candidate: Candidate) -> tuple[int, bool]:
-    key = candidate.key
-    order = len(_RESOURCE_ORDER) + 1
-    if key.scope == "flag":
-        order = -1
-    elif key.scope == "resource" and key.name in _RESOURCE_ORDER:
-        order = _RESOURCE_ORDER.index(key.name)
-    elif key.scope == "span":
-        order = len(_RESOURCE_ORDER)
-    return order, key.service != context.suspect.server
+def _preference(context: ReasonContext, candidate: Candidate) -> tuple[int, ...]:
+    service, scope, name = candidate.key
+    is_elsewhere = service != context.suspect.server
+    return len(candidate.values), attribute_preference(scope, name), is_elsewhere
 
 
 def candidates(context: ReasonContext, sample: RequestSample) -> Iterator[Candidate]:

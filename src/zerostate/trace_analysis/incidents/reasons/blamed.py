@@ -4,7 +4,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.contrast import Confinement
+from zerostate.trace_analysis.incidents.measure.confinement import Confinement
 from zerostate.trace_analysis.incidents.measure.timeline import field_of
 from zerostate.trace_analysis.incidents.reasons.context import (
     ReasonContext,
@@ -90,4 +90,4 @@ def _of_all(context: ReasonContext, field: str) -> Confinement:
         hits += int(is_there[is_affected].sum())
         other_hits += int(is_there[~is_affected].sum())
         size, others = size + int(is_affected.sum()), others + int((~is_affected).sum())
-    return Confinement(hits, size, other_hits, others, 0, is_new=False)
+    return Confinement(hits, size, other_hits, others)

@@ -12,7 +12,7 @@ import numpy as np
 from zerostate.trace_analysis.incidents.detector.records import EvidenceQuery, Reason
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.contrast import Confinement
+from zerostate.trace_analysis.incidents.measure.confinement import Confinement
 from zerostate.trace_analysis.incidents.measure.saturation import ComparedRanges, Meters
 from zerostate.trace_analysis.incidents.measure.summaries import OTHER_OPERATIONS
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline

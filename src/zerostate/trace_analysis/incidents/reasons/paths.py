@@ -6,8 +6,11 @@ from typing import Final
 
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.contrast import MIN_CONFINEMENT_EVIDENCE
-from zerostate.trace_analysis.incidents.measure.statistics import evidence
+from zerostate.trace_analysis.incidents.measure.contrast import (
+    Counts,
+    Feature,
+    contrast,
+)
 from zerostate.trace_analysis.incidents.reasons.context import (
     ReasonContext,
     Reasons,
@@ -18,8 +21,6 @@ from zerostate.trace_analysis.incidents.shared.decisions import rule, unmet
 from zerostate.trace_analysis.incidents.shared.facts import fact
 from zerostate.trace_analysis.incidents.shared.thresholds import (
     CERTAIN_SHARE,
-    MIN_AFFECTED,
-    MIN_RISK_RATIO,
 )
 from zerostate.trace_analysis.reading.columns.spans import Array
 from zerostate.trace_analysis.reading.shape import MAX_TEXT_CHARS
@@ -42,13 +43,10 @@ def unfinished_path(context: ReasonContext) -> Reasons:
         _paths(context, context.sample.healthy),
     )
     [(path, hits)] = now.most_common(1) or [("", 0)]
-    if not path or hits < max(MIN_AFFECTED, CERTAIN_SHARE * now.total()):
+    if not path or hits < CERTAIN_SHARE * now.total():
         return unmet("most affected requests have a route, or different paths")
-    counts = hits, now.total(), healthy[path], healthy.total()
-    if (
-        hits * healthy.total() < MIN_RISK_RATIO * healthy[path] * now.total()
-        or evidence(*counts) < MIN_CONFINEMENT_EVIDENCE
-    ):
+    counts = Counts(hits, now.total(), healthy[path], healthy.total())
+    if not any(each.is_decisive for each in contrast([Feature(path, counts)])):
         return unmet(
             "the path is not significantly rarer among healthy requests",
             hits=hits,

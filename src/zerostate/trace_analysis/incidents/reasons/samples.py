@@ -7,7 +7,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
-from zerostate.trace_analysis.incidents.measure.contrast import (
+from zerostate.trace_analysis.incidents.measure.confinement import (
     EARLIEST,
     ComparedRequests,
 )

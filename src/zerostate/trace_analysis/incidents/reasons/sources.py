@@ -8,7 +8,7 @@ from zerostate.trace_analysis.incidents.impact.network_descriptions import (
     failure_behind,
 )
 from zerostate.trace_analysis.incidents.impact.network_faults import is_of_network
-from zerostate.trace_analysis.incidents.measure.contrast import Confinement
+from zerostate.trace_analysis.incidents.measure.confinement import Confinement
 from zerostate.trace_analysis.incidents.measure.saturation import EXPORT_INTERVAL_S
 from zerostate.trace_analysis.incidents.reasons.attributes import shared_value
 from zerostate.trace_analysis.incidents.reasons.blamed import blamed_value

@@ -12,7 +12,7 @@ from zerostate.trace_analysis.incidents.grouping.waiting import rows_of
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import label_of
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.contrast import MAX_VALUES
+from zerostate.trace_analysis.incidents.measure.confinement import MAX_VALUES
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline
 from zerostate.trace_analysis.incidents.reasons.context import (
     ReasonContext,

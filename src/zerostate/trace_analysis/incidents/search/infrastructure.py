@@ -9,7 +9,7 @@ import numpy as np
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, fails_with
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.contrast import Confinement
+from zerostate.trace_analysis.incidents.measure.confinement import Confinement
 from zerostate.trace_analysis.incidents.measure.saturation import host_of
 from zerostate.trace_analysis.incidents.measure.scales import CALLS
 from zerostate.trace_analysis.incidents.measure.statistics import (
@@ -147,6 +147,5 @@ def _missed_cache(
         score = float(evidence(*counts))
         if share >= max(2 * usual, usual + _MIN_MISS_RISE) and score >= MIN_EVIDENCE:
             hits, size, other_hits, others = counts
-            proof = Confinement(hits, size, other_hits, others, score, is_new=False)
-            return cache.server, proof
+            return cache.server, Confinement(hits, size, other_hits, others)
     return None

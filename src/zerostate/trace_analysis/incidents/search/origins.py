@@ -5,9 +5,9 @@ from typing import Final
 import numpy as np
 
 from zerostate.trace_analysis.incidents.impact.losses import Loss
-from zerostate.trace_analysis.incidents.measure.contrast import (
-    MIN_CONFINEMENT_EVIDENCE,
+from zerostate.trace_analysis.incidents.measure.confinement import (
     ComparedRequests,
+    Condition,
     Confinement,
     chance_of,
     confinement,
@@ -16,8 +16,8 @@ from zerostate.trace_analysis.incidents.measure.contrast import (
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
 from zerostate.trace_analysis.reading.columns.spans import by_start
 
-_MIN_VERSION_EVIDENCE: Final = 5.0
-"""A version is one candidate, and a likely one."""
+_VERSION_PRIOR: Final = 3.0
+"""A release is about 20 times as likely a cause as any other value."""
 
 
 def confined(
@@ -50,12 +50,17 @@ def confined(
     if not is_affected[at].any():
         return None
     chosen = typical_values(requests, at, codes[at])
-    min_evidence = _MIN_VERSION_EVIDENCE if is_version else MIN_CONFINEMENT_EVIDENCE
-    min_evidence += chance_of(len(chosen), len(np.unique(codes[at])))
+    prior = _VERSION_PRIOR * is_version - chance_of(
+        len(chosen), len(np.unique(codes[at]))
+    )
     has_value = np.isin(codes, chosen)
     # The successor of an instance may be healthy only because the fault has ended.
     is_compared = (rows[side] >= 0) & (
         rows["start_s"] <= rows["start_s"][has_value][-1]
     )
-    proof = confinement(requests, has_value, is_compared, min_evidence)
-    return proof and proof._replace(values=tuple(sorted(names[chosen].tolist())))
+    condition = Condition(has_value, is_compared, prior=prior)
+    # Every restart replaces the only instance of a service, so its past proves nothing.
+    for is_past in (False, True) if is_version else (False,):
+        if found := confinement(requests, [condition], is_against_past=is_past):
+            return found[1]._replace(values=tuple(sorted(names[chosen].tolist())))
+    return None

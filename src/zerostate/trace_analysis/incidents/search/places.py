@@ -8,7 +8,7 @@ import numpy as np
 from zerostate.trace_analysis.incidents.impact.losses import Loss
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
 from zerostate.trace_analysis.incidents.measure.charges import Signal
-from zerostate.trace_analysis.incidents.measure.contrast import Confinement
+from zerostate.trace_analysis.incidents.measure.confinement import Confinement
 from zerostate.trace_analysis.incidents.measure.scales import TIME
 from zerostate.trace_analysis.incidents.measure.statistics import median
 from zerostate.trace_analysis.incidents.measure.timeline import Timeline, field_of
@@ -104,8 +104,6 @@ def _place_of(timeline: Timeline, loss: Loss, side: str) -> SuspectedCause | Non
         SuspectedCause(loss.main, service, mechanism, proof.values, proof)
         for mechanism in PLACES
         if (proof := confined(timeline, loss, side, mechanism.value))
-        # Every restart replaces the only instance of a service.
-        and not proof.is_against_past
     ]
     return min(found, key=lambda each: len(each.values), default=None)
 
@@ -160,7 +158,6 @@ def _sides(timeline: Timeline, loss: Loss, field: str) -> Iterator[_Side]:
         # The callee of a call without a response is -1.
         if (code := int(loss.rows[name].max())) >= 0:
             proof = confined(timeline, loss.core, name, field)
-            proof = None if proof and proof.is_against_past else proof
             yield _Side(loss, name, timeline.origins[code].service, proof)
 
 

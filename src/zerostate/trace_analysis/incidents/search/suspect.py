@@ -8,7 +8,7 @@ import numpy as np
 
 from zerostate.trace_analysis.incidents.impact.load import Demand
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom
-from zerostate.trace_analysis.incidents.measure.contrast import Confinement
+from zerostate.trace_analysis.incidents.measure.confinement import Confinement
 from zerostate.trace_analysis.incidents.measure.saturation import (
     ComparedRanges,
     Meters,

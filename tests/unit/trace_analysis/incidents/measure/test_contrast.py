@@ -1,42 +1,73 @@
-"""Tests of the comparison of a value between the affected requests and the others."""
+"""Tests of the test and the ranking of features, on their counts."""
 
-import numpy as np
+import pytest
 
 from zerostate.trace_analysis.incidents.measure.contrast import (
-    ComparedRequests,
-    confinement,
+    Counts,
+    Feature,
+    attribute_preference,
+    contrast,
 )
 
-_CHECKOUT, _SEARCH = range(2)
+
+def _subjects(*features):
+    return [each.subject for each in contrast(features)]
 
 
-def _confinement(*groups):
-    """Compare groups of concurrent requests: (count, operation, is affected, has the value)."""
-    counts, *fields = zip(*groups, strict=True)
-    operations, is_affected, has_value = (np.repeat(each, counts) for each in fields)
-    size = sum(counts)
-    requests = ComparedRequests(
-        is_affected, np.zeros(size, bool), np.ones(size), operations
-    )
-    return confinement(requests, has_value, np.ones(size, bool))
+def _attribute(name, hits):
+    preference = (attribute_preference(*name.split(".", 1)),)
+    return Feature(name, Counts(hits, 100, 0, 100), preference)
 
 
-def test_confinement_finds_a_value_that_separates_the_requests_of_an_operation():
-    found = _confinement(
-        (30, _CHECKOUT, True, True),
-        (5, _CHECKOUT, False, True),
-        (60, _CHECKOUT, False, False),
-    )
-
-    assert found[:4] == (30, 30, 5, 65)
-
-
-def test_confinement_rejects_a_value_that_only_identifies_the_worst_operation():
-    found = _confinement(
-        (30, _CHECKOUT, True, True),
-        (5, _CHECKOUT, False, True),
-        (3, _SEARCH, True, False),
-        (60, _SEARCH, False, False),
+def test_contrast_ranks_similar_features_by_preference_and_others_by_evidence():
+    ranked = _subjects(
+        _attribute("resource.service.version", 50),
+        _attribute("resource.telemetry.sdk.version", 100),
+        _attribute("span.tenant", 100),
+        _attribute("resource.service.instance.id", 100),
+        _attribute("resource.host.name", 98),
+        _attribute("flag.new-checkout", 98),
     )
 
-    assert found is None
+    assert ranked == [
+        "flag.new-checkout",
+        "resource.host.name",
+        "resource.service.instance.id",
+        "span.tenant",
+        "resource.telemetry.sdk.version",
+        "resource.service.version",
+    ]
+
+
+@pytest.mark.parametrize(("tested", "expected"), [(0, ["a"]), (1_000, [])])
+def test_contrast_needs_more_evidence_among_more_features(tested, expected):
+    ids = [Feature(number, Counts(1, 10, 0, 10)) for number in range(tested)]
+
+    assert _subjects(Feature("a", Counts(7, 10, 0, 10)), *ids) == expected
+
+
+@pytest.mark.parametrize(
+    ("counts", "is_decisive"),
+    [
+        (Counts(20, 20, 2, 20), True),
+        (Counts(5, 5, 0, 5), False),
+        (Counts(6_000, 10_000, 4_000, 10_000), False),
+        (Counts(2, 20, 20, 20), False),
+    ],
+    ids=["clear", "few requests", "small effect", "rarer"],
+)
+def test_contrast_names_a_cause_only_with_much_evidence_and_a_large_effect(
+    counts, is_decisive
+):
+    [found] = contrast([Feature("a", counts)])
+
+    assert found.is_decisive is is_decisive
+
+
+def test_contrast_omits_a_significant_but_negligible_difference():
+    assert _subjects(Feature("a", Counts(4_000, 100_000, 0, 100_000))) == []
+
+
+@pytest.mark.parametrize(("prior", "expected"), [(0, []), (3, ["a"])])
+def test_contrast_adds_prior_evidence(prior, expected):
+    assert _subjects(Feature("a", Counts(4, 10, 2, 10), prior=prior)) == expected
