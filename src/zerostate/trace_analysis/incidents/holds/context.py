@@ -181,6 +181,15 @@ class HoldContext:
         return bool(served >= max(1, expected // 2))
 
     @property
+    def has_awaited_users(self) -> bool:
+        """Whether it serves only health checks now, as it did before its first other request."""
+        end_s = self.activity.period.start_s - PAST_STEP_S
+        probes = self.surroundings.probes
+        return self.serves_probes and bool(
+            len(self.requests(end_s - PAST_STEP_S, end_s, probes))
+        )
+
+    @property
     def is_alive(self) -> bool:
         """Whether the health checks, metrics or logs of the service continue."""
         return self.signs.of_service or self.serves_probes

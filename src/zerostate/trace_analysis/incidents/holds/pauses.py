@@ -84,7 +84,7 @@ def _without_users(context: HoldContext) -> Iterator[BoundedHold]:
         yield BoundedHold(Hold(_RULE, _RUNNING(), start_s + LULL_S))
     if activity.is_intermittent:
         working_days = 2  # An entire day may pass without a session.
-    elif context.serves_probes and activity.period.length_s < LONG_S:
+    elif context.has_awaited_users and activity.period.length_s < LONG_S:
         working_days = 1  # This may have been its first session.
     else:
         return

@@ -87,6 +87,20 @@ def test_brief_lack_of_users_is_not_listed_while_health_checks_are_served(
     assert len(spans.serve("web GET /health", probes_s).incidents(1_000)) == count
 
 
+@pytest.mark.parametrize(
+    ("first_request_s", "notified"),
+    [(0, ["web"]), (1_800, [])],
+    ids=["steady demand", "first session"],
+)
+def test_health_checks_excuse_a_service_only_if_it_has_lacked_users_before(
+    first_request_s, notified
+):
+    spans = _shop(3_400).serve("web GET /cart", range(first_request_s, 3_000, 2))
+    spans.serve("web GET /health", range(0, 3_400, 15))
+
+    assert _notified(spans.incidents(3_400)) == notified
+
+
 @pytest.mark.parametrize("route", ["/ping/{code}", "ping/<uuid:code>", "/metrics/:id"])
 def test_service_is_not_silent_while_it_serves_a_route_that_resembles_a_probe(route):
     spans = _shop(1_000).serve("web GET /cart", range(0, 600, 2))
