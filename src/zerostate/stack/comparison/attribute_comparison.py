@@ -13,6 +13,7 @@ from zerostate.trace_analysis.incidents.measure.contrast import (
     attribute_preference,
     contrast,
 )
+from zerostate.trace_analysis.incidents.shared.thresholds import MIN_AFFECTED
 
 Value: TypeAlias = str | float
 ValueDifference: TypeAlias = Difference[tuple[str, Value]]
@@ -70,6 +71,8 @@ def rank_attributes(
 
     Attributes for which `restates` returns true are last.
     """
+    if min(selected.spans, others.spans) < MIN_AFFECTED:
+        return []
     features = defaultdict[bool, list[Feature[tuple[str, Value]]]](list)
     for name in sorted(selected.values.keys() | others.values.keys()):
         features[restates(name)] += _features(name, selected, others)

@@ -110,6 +110,7 @@ def contrast(features: Sequence[Feature[_Subject]]) -> list[Difference[_Subject]
         if surplus > 0:
             is_decisive = (
                 strength - chance >= MIN_CAUSE_EVIDENCE
+                and counts.hits >= MIN_AFFECTED
                 and counts.odds_ratio >= _MIN_CAUSE_ODDS_RATIO
             )
             score = min(surplus / highest, 1)
@@ -130,10 +131,11 @@ def attribute_preference(scope: str, name: str) -> int:
 
 
 def _is_material(counts: Counts) -> bool:
-    if min(counts.size, counts.others) < MIN_AFFECTED:
+    if not (counts.size and counts.others):
         return False
     support = counts.hits if counts.rise > 0 else counts.other_hits
-    return support >= MIN_AFFECTED and abs(counts.rise) >= MIN_SHARE
+    # A single item is no pattern, however unusual it is.
+    return support > 1 and abs(counts.rise) >= MIN_SHARE
 
 
 def _within(strata: Sequence[Counts]) -> float:
