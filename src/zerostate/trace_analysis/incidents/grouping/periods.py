@@ -28,6 +28,7 @@ from zerostate.trace_analysis.incidents.impact.losses import (
 from zerostate.trace_analysis.incidents.impact.network_faults import (
     faulty_parts,
     is_of_network,
+    is_ordinary,
 )
 from zerostate.trace_analysis.incidents.impact.symptoms import Symptom, consumers
 from zerostate.trace_analysis.incidents.measure.charges import Signal
@@ -55,17 +56,19 @@ def cut_into_periods(
     delays, failures = list[Symptom](), list[Symptom]()
     backlogs = _Backlogs(timeline, symptoms)
     for each in symptoms:
-        if is_of_network(timeline, each):
+        if is_of_network(timeline, each) and each.effect not in DELAYS:
             # The checks of a peer show directly when each of its faults ended.
             yield from ([part] for part in faulty_parts(timeline, each))
         elif each.effect is Effect.SILENT:
             yield [each]
-        elif each.series.signal is Signal.QUEUE:
+        elif each.series.signal is Signal.QUEUE and not is_of_network(timeline, each):
             yield from ([part] for part in backlogs.split(each))
         else:
             (delays if each.effect in DELAYS else failures).append(each)
-    for period in _periods(timeline, delays):
-        if not period[0].is_minor:
+    for delayed in _periods(timeline, delays):
+        if not (period := [e for e in delayed if not is_ordinary(timeline, e)]):
+            continue
+        if not (period[0].is_minor or is_of_network(timeline, period[0])):
             failures += list(timeouts(timeline, Loss(period), failures))
         if not _is_unnoticed(period[0]):
             yield period

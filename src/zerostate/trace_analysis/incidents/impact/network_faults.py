@@ -1,9 +1,10 @@
 """The rules that decide whether slow or failed calls between peers are a fault, and whose.
 
-If most executors behind one relay share a delay, the relay is blamed. The reason is the
-error that the requester recorded.
+A delay is blamed on the peer that is on the most delayed routes and the fewest healthy ones.
+The reason is the error that the requester recorded.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import groupby, pairwise
@@ -58,9 +59,6 @@ DISCONNECTS: Final = ("peer_lost", "peer_unreachable", "request_timeout")
 _LINK_ERRORS: Final = (*DISCONNECTS, "offline", "packet_loss", "task_interrupted")
 
 
-_MIN_LONG_DELAYS: Final = 5
-"""One pause of a busy process delays fewer of its calls."""
-
 _MIN_SHARED_RATIO: Final = 0.2
 """An executor shares the delay of another if it has this much of it. Routes differ in length."""
 
@@ -83,12 +81,7 @@ def is_of_network(timeline: Timeline, symptom: Symptom) -> bool:
 
 
 def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
-    """Split a peer's slow or failed calls into faults, omitting what ordinary work explains.
-
-    Requests from outside the task network are returned unchanged.
-    """
-    if not is_of_network(timeline, symptom):
-        return [symptom]
+    """Split a peer's failed or missing calls into faults, omitting those that are normal."""
     if symptom.effect is Effect.FAILING:
         # A change outlasts a short recovery, so it may span several faults.
         cuts_s, failures = _recoveries(timeline, symptom.series.server)
@@ -99,16 +92,8 @@ def faulty_parts(timeline: Timeline, symptom: Symptom) -> list[Symptom]:
             # A stray failure between two recoveries must not date or name a fault.
             if len(rows) and (not cuts_s or max(count, len(rows)) >= MIN_FAILED_CHECKS)
         )
-        return [each for each in faults if not _is_ordinary(timeline, each)]
-    if not _is_ordinary(timeline, symptom):
-        return [symptom]
-    if symptom.effect is not Effect.SLOW:
-        return []
-    # A lasting ordinary delay must not hide a period of longer ones.
-    rows = symptom.rows[symptom.delays_s >= STALL_S]
-    periods = np.split(rows, np.flatnonzero(np.diff(rows["start_s"]) > ONSET_S) + 1)
-    parts = (replace(symptom, rows=e) for e in periods if len(e) >= _MIN_LONG_DELAYS)
-    return [each for each in parts if not _is_ordinary(timeline, each)]
+        return [each for each in faults if not is_ordinary(timeline, each)]
+    return [] if is_ordinary(timeline, symptom) else [symptom]
 
 
 def continues_fault(
@@ -154,9 +139,11 @@ def _prove_health(passed_s: Sequence[float], failed_s: float) -> bool:
 
 
 @rule
-def _is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
+def is_ordinary(timeline: Timeline, symptom: Symptom) -> bool:
     """Return whether slow, failed or missing calls to a peer are normal, as after a clean shutdown."""
     peer, start_s = symptom.series.server, symptom.start_s
+    if not is_of_network(timeline, symptom):
+        return False
     if symptom.effect in (Effect.SLOW, Effect.MORE_CALLS):
         return _is_ordinary_delay(timeline, symptom)
     onset_s = start_s - ONSET_S, start_s + ONSET_S
@@ -186,11 +173,9 @@ def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
     """Return whether slow calls to a peer are explained by load or block times, or are negligible."""
     if _is_chain(timeline, symptom.series.server):
         return symptom.added_s < LONG_WAIT_S  # Confirmations wait for blocks.
-    # A large job or a busy requester delays the messages of all peers, but stalls none.
+    # A large job delays the messages of all peers, but stalls none.
     if not NOTICEABLE_S <= symptom.added_s < STALL_S:
         return symptom.added_s < NOTICEABLE_S
-    if _delayed_share(timeline, symptom, symptom.series.service) >= CERTAIN_SHARE:
-        return True
     start_s, last_s = symptom.start_s, symptom.last_s
     range_s = start_s - BASELINE_S, last_s
     tasks = _calls(timeline, range_s, Signal.OWN, operation=network_tasks.TASK)
@@ -198,29 +183,24 @@ def _is_ordinary_delay(timeline: Timeline, symptom: Symptom) -> bool:
     return bool(risen_rates(by_start(tasks), start_s, last_s, min_evidence=0))
 
 
-def _delayed_share(timeline: Timeline, symptom: Symptom, hop: str) -> float:
-    """Return the share of the other executors behind a requester or relay that have a similar delay."""
+def _slowest_hop(timeline: Timeline, symptom: Symptom) -> str:
+    """Return the callee, relay or caller of slow calls that best explains all similar delays."""
     own = symptom.series
-
-    def branches_off(other: Series) -> bool:
-        has_same_relay = other.relay == own.relay != ""
-        return (
-            (other.operation, other.signal) == (own.operation, own.signal)
-            and other.server != own.server
-            and not _is_chain(timeline, other.server)
-            and has_same_relay == (hop == own.relay)
-        )
 
     def delay_s(code: int) -> float:
         now_s = median(timeline.during(code, symptom.start_s, symptom.end_s)["time_s"])
         usual_s = median(timeline.during(code, 0, symptom.start_s)["time_s"])
         return now_s - usual_s if now_s and usual_s else np.nan
 
-    delays_s = np.array(
-        [delay_s(at) for at, e in enumerate(timeline.series) if branches_off(e)]
-    )
     least_s = _MIN_SHARED_RATIO * np.fmax(delay_s(symptom.code), NOTICEABLE_S)
-    return float((delays_s >= least_s).sum() / max(1, np.isfinite(delays_s).sum()))
+    votes = Counter[str]()
+    for code, each in enumerate(timeline.series):
+        is_alike = (each.operation, each.signal) == (own.operation, own.signal)
+        if is_alike and code != symptom.code and np.isfinite(added_s := delay_s(code)):
+            for hop in {each.server, each.relay, each.service}:
+                votes[hop] += 1 if added_s >= least_s else -1
+    hops = filter(None, (own.server, own.relay, own.service))
+    return max(hops, key=votes.__getitem__)
 
 
 def _calls(
@@ -294,14 +274,10 @@ def responsible(timeline: Timeline, symptom: Symptom) -> str:
     if not is_of_route or _is_chain(timeline, series.server):
         return series.server
     for hop in _hops(timeline, series):
-        is_shared_delay = (
-            symptom.effect is Effect.SLOW
-            and hop in (series.service, series.relay)
-            and _delayed_share(timeline, symptom, hop) > CERTAIN_SHARE
-        )
-        if is_shared_delay or _has_failed(timeline, hop, symptom):
+        if _has_failed(timeline, hop, symptom):
             return hop
-    return series.server
+    is_slow = symptom.effect is Effect.SLOW
+    return _slowest_hop(timeline, symptom) if is_slow else series.server
 
 
 def _hops(timeline: Timeline, series: Series) -> list[str]:

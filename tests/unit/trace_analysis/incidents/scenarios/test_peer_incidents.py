@@ -225,8 +225,10 @@ def test_large_job_excuses_only_a_small_delay(call_s, count):
     assert len(_summaries(network)) == count
 
 
-def test_small_delay_of_all_executors_is_no_fault_of_any():
-    assert _summaries(_steady(lambda _: {"call_s": 0.5})) == []
+def test_small_delay_of_all_executors_is_one_fault_of_the_requester():
+    [incident] = _steady(lambda _: {"call_s": 0.5}).incidents(_END_S)
+
+    assert causes(incident)[0] == "alice"
 
 
 def test_lasting_slowdown_does_not_hide_the_later_faults_of_its_executor():

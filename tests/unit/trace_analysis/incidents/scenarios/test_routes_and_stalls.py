@@ -1,12 +1,13 @@
 """Tests of faults on the route to executors, of concurrent faults, and of waiting tasks."""
 
 import asyncio
+from itertools import product
 
 import pytest
 
 from kit.stack.incidents import watched
 from kit.stack.recording import Recording
-from kit.stack.task_network import Network
+from kit.stack.task_network import Network, peer_id
 from unit.trace_analysis.incidents.scenarios.test_causes_among_peers import _blamed
 from unit.trace_analysis.incidents.scenarios.test_peer_incidents import (
     _CRASH,
@@ -133,9 +134,31 @@ def test_lasting_delay_of_all_executors_does_not_hide_a_slow_one():
         network.task("carol", at, call_s=call_s)
         network.task("bob", at, call_s=3 if at in _FAULT_S else call_s)
 
-    [summary] = _summaries(network)
+    assert sum("bob was slow for 62 s" in each for each in _summaries(network)) == 1
 
-    assert "bob was slow for 62 s" in summary
+
+@pytest.mark.parametrize(
+    ("delayed", "cause"), [({"alice"}, "alice"), ({"alice", "dave"}, "hub")]
+)
+def test_other_requester_shows_whether_a_relay_is_slow(delayed, cause):
+    network = Network()
+    for at, requester in product(range(_END_S), ("alice", "dave")):
+        own = {"by": requester, "is_returned": False}
+        call_s = 2 if at in _FAULT_S and requester in delayed else 0.02
+        network.span(
+            "p2p.message.task_request",
+            at,
+            call_s,
+            to=("bob", "carol")[at % 2],
+            parent=network.span("task.run", at, call_s + 0.1, **own),
+            kind=SpanKind.CLIENT,
+            facts={"relay.peer.id": peer_id("hub")},
+            **own,
+        )
+
+    [blamed] = _blamed(network)
+
+    assert cause in blamed[0]
 
 
 def test_lasting_delay_at_a_relay_does_not_hide_an_empty_account():
