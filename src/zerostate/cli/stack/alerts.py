@@ -222,6 +222,8 @@ def _listed_text(alert: AlertInstance) -> str:
 
 
 def _value(alert: AlertInstance) -> str:
+    if alert["value"] is None:
+        return "no data"
     is_estimate = alert["annotations"].get("estimated") == "true"
     value = number(alert["value"])
     return f"~{value}" if is_estimate else value

@@ -120,9 +120,8 @@ def _with_values(
         return {}
     by_key = {series_key(label_strings(each)): value for each, value in values.items()}
     return {
-        key: alert if value is None else replace(alert, value=value)
+        key: replace(alert, value=by_key.get(key, silent_value))
         for key, alert in alerts.items()
-        for value in [by_key.get(key, silent_value)]
     }
 
 

@@ -38,7 +38,8 @@ class Alert:
         since_ns: When the alert entered this state.
         seen_ns: The last evaluation in which the condition was true.
         held_ns: How long the condition has been true.
-        value: The last value that was measured while the alert was active.
+        value: That of the last evaluation in which the alert was active. None if it had no
+            value then, like a ratio without spans.
         labels: The labels that identify the alert.
         annotations: Annotations, rendered with the value at which it started firing.
         fired_ns: When it started firing, or 0 if it has not fired.
@@ -49,7 +50,7 @@ class Alert:
     since_ns: int
     seen_ns: int
     held_ns: int = 0
-    value: float
+    value: float | None
     labels: Mapping[str, str]
     annotations: Mapping[str, str]
     fired_ns: int = 0

@@ -150,6 +150,11 @@ def test_live_evaluation_and_backtest_fire_at_same_times(
         ("{ status = error } | count_over_time() > 2", [2, 1, 0]),
         ("{ status = error } | count_over_time() by (name) > 2", [2, 1, 0]),
         ("({ status = error } | rate()) / ({ } | rate()) > 0.5", [0.4, 0.2, 0]),
+        ("{ status = error } | max_over_time(1) > 0", [1, 1, None]),
+        (
+            '({ status = error } | rate()) / ({ name = "a" } | rate()) > 0.5',
+            [1, 1, None],
+        ),
     ],
 )
 @pytest.mark.parametrize("is_restarted", [True, False])

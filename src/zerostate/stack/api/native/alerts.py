@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Final, final
+from typing import Final, cast, final
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -359,7 +359,7 @@ def _period_json(period: FiringPeriod) -> Firing:
     return {
         "startsAt": format_time(period.alert.fired_ns),
         "endsAt": format_time(period.ended_ns) if period.ended_ns else None,
-        "value": period.alert.value,
+        "value": cast("float", period.alert.value),  # as it started firing
         "labels": masked_values(period.alert.labels),
         "annotations": masked_values(period.alert.annotations),
     }

@@ -200,7 +200,7 @@ class RuleDefinition(Labelled):
 class AlertInstance(Labelled):
     state: AlertState
     since: str
-    value: float
+    value: float | None
     traceql: str
     silenced: NotRequired[bool]
     firedAt: NotRequired[str | None]

@@ -220,7 +220,9 @@ function alertItem(rule, alert, nowMs) {
       h(
         "span",
         {},
-        `${alert.state === "resolved" ? "Last value" : "Current value"} ${alert.annotations.estimated === "true" ? "~" : ""}${valueFormat(rule)(alert.value)}`,
+        alert.value === null
+          ? "No data"
+          : `${alert.state === "resolved" ? "Last value" : "Current value"} ${alert.annotations.estimated === "true" ? "~" : ""}${valueFormat(rule)(alert.value)}`,
       ),
       h("span", {}, stateAge(alert.state, alert.since, nowMs)),
       h("a", { href, "data-nav": true }, action),
