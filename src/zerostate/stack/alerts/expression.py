@@ -22,6 +22,11 @@ class Expression(ABC):
         """The label names that the resulting series can have."""
 
     @property
+    def labels(self) -> Labels:
+        """The labels that it gives to every series, whatever the data."""
+        return ()
+
+    @property
     def service(self) -> str:
         """The one service whose spans it selects, or an empty string."""
         return ""

@@ -8,7 +8,7 @@ from typing_extensions import override
 
 from zerostate.errors import QuerySyntaxError
 from zerostate.stack.alerts.expression import Expression
-from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
+from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS, severity_name
 from zerostate.stack.store import LogQuery, TagCondition
 from zerostate.stack.store.evaluation.values import COMPARISONS
 from zerostate.stack.store.model.logs import MAX_WORDS, search_terms
@@ -17,6 +17,7 @@ from zerostate.stack.traceql.cursor import Cursor
 from zerostate.stack.traceql.fields import parse_literal
 from zerostate.stack.traceql.syntax import Threshold
 from zerostate.stack.traceql.tokens import tokens
+from zerostate.trace_analysis.reading.log_fields import severity_of
 
 COUNT: Final = "log_records"
 
@@ -27,6 +28,11 @@ _LOG_FIELD: Final = re.compile(
     r"unknown field “(?:log[._]?)?(?:level|severity|logger|body|message|msg)\w*”",
     re.IGNORECASE,
 )
+
+_LEVEL_ATTRIBUTE: Final = re.compile(
+    r"\.(?:log[._]?)?(?:level|severity|lvl)(?:[._]?(?:name|text))?", re.IGNORECASE
+)
+"""Most records have their level outside their fields, so such a filter would miss them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,8 +72,8 @@ class LogExpression(Expression):
         return cls(text, threshold, filters, attributes)
 
     @property
+    @override
     def labels(self) -> Labels:
-        """Those of its only series, which route and silence its alert."""
         names = "service", "environment"
         return tuple(each for each in self.filters if each[0] in names)
 
@@ -124,6 +130,12 @@ def _filter(cursor: Cursor) -> tuple[str, str]:
     if name == "severity" and value.upper() not in SEVERITY_NUMBERS:
         expected = "trace, debug, info, warn, error or fatal"
         raise cursor.error(token, f"expected {expected}, found {token}")
+    if _LEVEL_ATTRIBUTE.fullmatch(name) and (number := severity_of(0, value, 0)):
+        raise cursor.error(
+            token,
+            f"{name} matches only records that have such a field; to select by level, "
+            f'write severity="{severity_name(number).lower()}"',
+        )
     if name in ("words", "exclude") and len(search_terms(value)) > MAX_WORDS:
         raise cursor.error(token, f"{name} has more than {MAX_WORDS} words")
     return name, value

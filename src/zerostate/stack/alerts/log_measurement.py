@@ -14,6 +14,7 @@ from zerostate.errors import InvalidQueryError
 from zerostate.stack.alerts.log_expression import LogExpression
 from zerostate.stack.alerts.measurement import Measurement, Sample
 from zerostate.stack.alerts.rules import Rule
+from zerostate.stack.selection.log_queries import in_namespace
 from zerostate.stack.server.availability import Availability
 from zerostate.stack.store import LogQuery, LogReader
 from zerostate.stack.store.model.records import Labels
@@ -75,7 +76,8 @@ class LogMeasurement(Measurement):
             raise InvalidQueryError("this stack has no log records")
         # Timestamps are unsigned, and the steps must stay aligned with the windows.
         start_ns = max(start_ns, start_ns % step_ns)
-        query = replace(self._expression.query, start_ns=start_ns, end_ns=end_ns - 1)
+        query = await in_namespace(self._expression.query, self._logs)
+        query = replace(query, start_ns=start_ns, end_ns=end_ns - 1)
         counts = await _volume(self._logs, query, step_ns)
         if counts and not query.environment:
             example = replace(query, environment=EXAMPLE_ENVIRONMENT)

@@ -35,7 +35,8 @@ def mismatch_hint(
     labels: Mapping[str, str], rules: Collection[Rule], services: ServiceDirectory
 ) -> str:
     """Return why no known notification can have `labels`, or an empty string."""
-    fixed = {(name, value.text) for rule in rules for name, value in rule.labels}
+    fixed = {pair for rule in rules for pair in rule.expression.labels}
+    fixed.update((name, value.text) for rule in rules for name, value in rule.labels)
     names = {*_OWN_LABELS, *(name for name, _ in fixed)}
     names.update(*(rule.expression.label_names for rule in rules))
     names.update(*map(label_aliases, tuple(names)))

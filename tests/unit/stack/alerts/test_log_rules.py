@@ -83,6 +83,38 @@ def test_rule_counts_the_matching_records_and_links_to_them(stack):
     ]
 
 
+def test_rule_selects_a_service_by_its_qualified_name(stack):
+    stack.file.write_text(_file('log_records{service="eu/shop"} > 0'))
+    stack.start(logs=stack.logs)
+    for namespace in ("eu", "us"):
+        _log(stack, **{"service.namespace": namespace})
+
+    assert _evaluate_after(stack, 60) == 1
+
+
+def test_rule_counts_a_field_named_level_whose_value_is_no_severity(stack):
+    stack.file.write_text(_file('log_records{.level="gold"} > 0'))
+    stack.start(logs=stack.logs)
+    _log(stack, level="gold")
+
+    assert _evaluate_after(stack, 60) == 1
+
+
+def test_backtest_counts_a_window_that_is_no_multiple_of_the_interval(stack):
+    text = _file("log_records > 0").replace("range: 2m", "range: 90s")
+    stack.clock.advance(220)
+    _log(stack)
+    stack.clock.advance(380)
+    api = AlertsApi(None, stack.reader, lambda: T0_NS, stack.clock, logs=stack.logs)
+    client = AppClient(Starlette(routes=api.routes()))
+
+    [checked] = client.post("/api/zs/alerts/check", content=text).json()["rules"]
+
+    assert [(each["startsAt"], each["endsAt"]) for each in checked["fired"]] == [
+        (format_time(T0_NS + 240 * 10**9), format_time(T0_NS + 360 * 10**9))
+    ]
+
+
 def test_lack_of_records_fires_only_in_a_complete_window(stack):
     stack.start(logs=stack.logs)
 
@@ -99,6 +131,8 @@ def test_lack_of_records_fires_only_in_a_complete_window(stack):
         ("log_record > 0", "", "log_records, or a TraceQL"),
         ("rate(log_records) > 0", "", "log_records on its own"),
         ('log_records{level="error"} > 0', "", "filters service, .*severity.*“level”"),
+        ('log_records{ .level = "error" } > 0', "", 'write severity="error"'),
+        ('log_records{.severity_text="WARNING"} > 0', "", 'write severity="warn"'),
         ('log_records{severity="bad"} > 0', "", "error or fatal"),
         ('log_records{service=~"a.*"} > 0', "", "expected “=”"),
         ('log_records{service=""} > 0', "", "service is empty"),

@@ -13,6 +13,8 @@ groups:
       - alert: Errors
         expr: "{ status = error } | rate() by (span.http.route) > 1"
         labels: { severity: page, service: billing }
+      - alert: ErrorLogs
+        expr: log_records{service="nginx", environment="edge"} > 0
 """
 
 
@@ -42,6 +44,7 @@ def test_silence_that_matches_nothing_has_a_hint(labels, ending):
         {"service": "eu/mail", "alertname": "ZeroStateIncident"},
         {"service": "billing", "severity": "page"},
         {"alertname": "Errors", "http.route": "/a,b/*"},
+        {"service": "nginx", "environment": "edge"},
         {"id": "1f0c52aa"},
         {},
     ],

@@ -32,6 +32,7 @@ from zerostate.stack.api.time_range import inclusive_range_ns
 from zerostate.stack.api.trace_ids import find_trace_id
 from zerostate.stack.otlp import attributes_to_json, log_record_to_json
 from zerostate.stack.otlp.log_model import SEVERITIES, SEVERITY_NUMBERS, severity_name
+from zerostate.stack.selection.log_queries import in_namespace
 from zerostate.stack.store import LogPage, LogQuery, LogReader, Reader, StoredLog
 from zerostate.stack.store.log_context import (
     DIGEST_BYTES,
@@ -46,11 +47,8 @@ from zerostate.stack.store.model.log_reading import fields_of
 from zerostate.stack.store.model.log_templates import fill_template
 from zerostate.stack.store.model.logs import MAX_WORDS, search_terms
 from zerostate.stack.store.model.records import END_OF_TIME_NS
-from zerostate.stack.store.model.service_identity import plain_names
-from zerostate.stack.traceql.tags import TagCondition
 from zerostate.trace_analysis.reading.log_fields import encodable
 from zerostate.trace_analysis.reading.log_messages import message_field
-from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
 
 MAX_LOGS: Final = 1_000
 
@@ -151,24 +149,11 @@ class LogsApi:
     async def _query(self, params: QueryParams) -> LogQuery:
         query = log_query(params, self._clock.wall_ns())
         query = replace(query, environment=params.get("environment", ""))
-        query = await self._in_namespace(query)
+        query = await in_namespace(query, self._logs)
         if param := get_param(params, "traceId"):
             trace_id = await find_trace_id(self._reader, *param)
             return replace(query, trace_id=trace_id)
         return query
-
-    async def _in_namespace(self, query: LogQuery) -> LogQuery:
-        """Translate the service ``namespace/name``, unless that is a plain name."""
-        spelling = query.service or ""
-        if "/" not in spelling:
-            return query
-        known = await self._logs.services()
-        name = next((each for each in plain_names(spelling) if each in known), spelling)
-        namespace = spelling.removesuffix(name).removesuffix("/")
-        if not namespace:
-            return query
-        tag = TagCondition.from_value(NAMESPACE_KEY, namespace)
-        return replace(query, service=name, tags=(*query.tags, tag))
 
     async def _services(self, _request: Request) -> Response:
         plain = set(await self._logs.services())

@@ -1,0 +1,21 @@
+"""The log query for a service as pages and rules name it."""
+
+from dataclasses import replace
+
+from zerostate.stack.store import LogQuery, LogReader, TagCondition
+from zerostate.stack.store.model.service_identity import plain_names
+from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
+
+
+async def in_namespace(query: LogQuery, logs: LogReader) -> LogQuery:
+    """Translate the service ``namespace/name``, unless that is a plain name."""
+    spelling = query.service or ""
+    if "/" not in spelling:
+        return query
+    known = await logs.services()
+    name = next((each for each in plain_names(spelling) if each in known), spelling)
+    namespace = spelling.removesuffix(name).removesuffix("/")
+    if not namespace:
+        return query
+    tag = TagCondition.from_value(NAMESPACE_KEY, namespace)
+    return replace(query, service=name, tags=(*query.tags, tag))
