@@ -38,6 +38,13 @@ BODIES = {
         },
     },
     "TypeError: no price": {"stack": NODE.format("TypeError")},
+    "RangeError: no price": {"stack": [NODE.format("RangeError")]},
+    "URIError: no price": {"err": {"stack": NODE.format("URIError").splitlines()}},
+    "shop.CartException: no price": {
+        "stack_trace": JVM.replace("Price", "Cart").splitlines(keepends=True)
+    },
+    "Exception: no cart": {"exc_info": PYTHON.format("no cart").splitlines()},
+    "Exception: no user": {"exc_info": PYTHON.format("no user").splitlines()},
     "OwnError": {"exception.type": "OwnError"},
     "Exception: no stock": {"exc_info": PYTHON.format("no stock")},
     "Exception: no card": {"exc_info": PYTHON.format("no card")},
@@ -75,6 +82,8 @@ def test_body_without_a_stack_trace_or_below_warn_has_no_exception(with_store):
         json.dumps({"level": "warn", "stack": JVM}),
         json.dumps({"level": "info", "stack": JVM}),
         json.dumps({"level": "error", "stack": "prod\\new", "error": "declined"}),
+        json.dumps({"level": "error", "stack": ["python", "go"]}),
+        json.dumps({"level": "error", "stack": "prod", " padded": "a"}),
         json.dumps({"level": "error", "msg": json.dumps({"stack": JVM})}),
     ]
     records = [text_record(line, T0_NS) for line in lines]
@@ -85,6 +94,16 @@ def test_body_without_a_stack_trace_or_below_warn_has_no_exception(with_store):
         return (await store.logs.find(LogQuery(has_exception=True))).logs
 
     assert [log.record.body for log in with_store(scenario)] == lines[:1]
+
+
+def test_warning_has_an_exception_in_a_store_without_errors(with_store):
+    record = as_text({"level": "warn", "stack": JVM}, T0_NS)
+
+    async def scenario(store):
+        await store.log_writer.write_protobuf(log_request(record))
+        return (await store.logs.find(LogQuery(has_exception=True))).logs
+
+    assert len(with_store(scenario)) == 1
 
 
 def test_exception_in_a_body_explains_its_span_and_is_found(with_store):

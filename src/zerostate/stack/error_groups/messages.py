@@ -6,6 +6,8 @@ from typing import Final
 from zerostate._base.redaction.messages import without_secrets
 from zerostate.semconv import attributes as attr
 from zerostate.stack.otlp import AnyValue, Attributes, Event, Span
+from zerostate.stack.store import StoredLog
+from zerostate.stack.store.model.log_exceptions import with_exception
 from zerostate.trace_analysis.error_groups.fingerprint import (
     RootCause,
     class_name,
@@ -54,6 +56,11 @@ def exception_fields(attributes: Mapping[str, AnyValue]) -> list[str]:
     """Return the type, the message and the stack trace, with a name for a numeric type."""
     kind, message, stacktrace = sent_fields(attributes)
     return [named_type(kind, stacktrace), message, stacktrace]
+
+
+def exception_of(log: StoredLog) -> tuple[str, ...]:
+    """Return the `exception_fields` of a log record, from its attributes or else its body."""
+    return tuple(exception_fields(dict(with_exception(log))))
 
 
 def sent_fields(attributes: Mapping[str, AnyValue]) -> list[str]:

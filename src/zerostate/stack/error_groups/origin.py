@@ -434,7 +434,7 @@ async def _logged_exceptions(
     return {
         (log.reading.span_id, log.origin.service_name): attributes
         for log in reversed(await fitting_records(reader, query) if reader else ())
-        if exception_text(attributes := with_exception(log.record))
+        if exception_text(attributes := with_exception(log))
     }
 
 

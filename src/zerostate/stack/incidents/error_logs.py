@@ -8,7 +8,8 @@ from typing import Final
 import numpy as np
 
 from zerostate.errors import QueryDeadlineError
-from zerostate.stack.comparison.log_changes import exception_of, message_in
+from zerostate.stack.comparison.log_changes import message_in
+from zerostate.stack.error_groups.messages import exception_of
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.selection.fitting import fitting_pages
 from zerostate.stack.store import LogQuery, LogReader

@@ -81,7 +81,7 @@ def span_of(log: StoredLog) -> StoredSpan:
             Event(
                 time_ns=record.time_ns,
                 name="exception",
-                attributes=with_exception(record),
+                attributes=with_exception(log),
             ),
         ),
     )

@@ -32,34 +32,48 @@ _INTO_OBJECT: Final = rf'{_COLON}[{{](?:[^{{}}"]|"{_CHARS}")*?'
 
 
 def _member(table: Iterable[LogField]) -> str:
-    """Return the pattern of a table's fields, up to the opening quote of a string."""
+    """Return the pattern of a table's fields, up to their value."""
     paths = (
         _INTO_OBJECT.join(f'"{re.escape(str(key))}"' for key in field.path)
         for field in table
         if not field.beside and all(isinstance(key, str) for key in field.path)
     )
-    return f'(?:{"|".join(paths)}){_COLON}"'
+    return f"(?:{'|'.join(paths)}){_COLON}"
 
 
 _STACK_MEMBER: Final = _member(names.STACK_TRACE_FIELDS)
 
-FIELD_PATTERNS: Final = (
-    (_member(names.ERROR_TYPE_FIELDS), _CHARS),
-    (_member(names.ERROR_FIELDS), _CHARS),
-    (_STACK_MEMBER, _FIRST_LINE + _CHARS),
-)
-"""For each of the `ExceptionFields`, what precedes its string, and the string with its escapes.
+BETWEEN_LINES: Final = r'"\s*,\s*"'
+"""Separates the strings of an array, which are the lines of a stack trace."""
 
-They have no groups, which would slow RE2 down. A ``stack`` of one line is the application's data.
+_INDENT: Final = r"(?: |\\t|at )"
+_LINES: Final = f"{_CHARS}(?:{BETWEEN_LINES}{_CHARS})*"
+
+_STACK_TRACE: Final = (
+    rf'(?:"{_FIRST_LINE}{_CHARS}'
+    rf'|\[\s*"(?:{_FIRST_LINE}|{_CHARS}{BETWEEN_LINES}{_INDENT}){_LINES})'
+)
+"""A ``stack`` of one line, or an array without a frame, is the application's data."""
+
+FIELD_PATTERNS: Final = (
+    (_member(names.ERROR_TYPE_FIELDS), f'"{_CHARS}'),
+    (_member(names.ERROR_FIELDS), f'"{_CHARS}'),
+    (_STACK_MEMBER, _STACK_TRACE),
+)
+"""For each of the `ExceptionFields`, what precedes its value, and that up to its last quote.
+
+They have no groups, which would slow RE2 down.
 """
 
-HAS_EXCEPTION: Final = (
-    f'{_STACK_MEMBER}{_FIRST_LINE}{_CHARS}"'
-    rf'|"exception\.(?:type|message)"{_COLON}"[^"]'
-)
+OPENING: Final = r'(?:\[\s*)?"'
+"""Precedes the text of a value."""
+
+_OWN_FIELD: Final = rf'"exception\.(?:type|message)"{_COLON}"[^"]'
+
+HAS_EXCEPTION: Final = f'{_STACK_MEMBER}{_STACK_TRACE}"|{_OWN_FIELD}'
 """Occurs in the JSON objects that report an exception."""
 
-FRAMES: Final = r"\\n(?:(?: |\\t)(?:[^\\]|\\[^n])*)?"
+FRAMES: Final = rf'(?:\\n|{BETWEEN_LINES})(?:{_INDENT}(?:[^\\"]|\\[^n])*)?'
 """The line breaks and indented lines of an escaped stack trace. Its messages remain."""
 
 _HEADER: Final = re.compile(
@@ -83,17 +97,20 @@ def escaped_fields(body: str) -> ExceptionFields:
     texts = []
     for start, value in FIELD_PATTERNS:
         match = re.search(start + value, body, re.ASCII)
-        texts.append(re.sub(f"^{start}", "", match[0], flags=re.ASCII) if match else "")
+        member = match[0] if match else ""
+        texts.append(re.sub(f"^{start}{OPENING}", "", member, flags=re.ASCII))
     return ExceptionFields(*texts)
 
 
 def exception_in_body(body: str) -> ExceptionFields:
-    """Return the exception of a body that `HAS_EXCEPTION`.
+    """Return the exception of a body, which is empty unless it `HAS_EXCEPTION`.
 
     The stack trace supplies a missing type or message. Go's has neither, so the record's
     own message is the last resort.
     """
     kind, message, stack_trace = map(_unescaped, escaped_fields(body))
+    if not (stack_trace or re.search(_OWN_FIELD, body, re.ASCII)):
+        return ExceptionFields()
     if header := _HEADER.fullmatch(_outermost_header(stack_trace)):
         kind, message = kind or header[1], message or header[2] or ""
     if not (kind or message):
@@ -111,5 +128,6 @@ def _outermost_header(stack_trace: str) -> str:
 
 def _unescaped(text: str) -> str:
     with suppress(ValueError):
-        text = json.loads(f'"{text}"', strict=False)
+        *lines, last = json.loads(f'["{text}"]', strict=False)
+        text = "\n".join([*(each.removesuffix("\n") for each in lines), last])
     return encodable(text)

@@ -1,20 +1,23 @@
-"""The exception of a log record that `LogQuery.has_exception` finds."""
+"""The exception of a log record, as `LogQuery.has_exception` defines it."""
 
 import re
 
 from zerostate.stack.otlp import Attributes, LogRecord, ValueMap
 from zerostate.stack.store.model.json_text import value_text
+from zerostate.stack.store.model.logs import StoredLog
 from zerostate.trace_analysis.reading.log_exceptions import (
     FRAMES,
+    MIN_SEVERITY,
     escaped_fields,
     exception_in_body,
 )
 from zerostate.trace_analysis.reading.tables.conventions import EXCEPTION, first_text
 
 
-def with_exception(record: LogRecord) -> Attributes:
+def with_exception(log: StoredLog) -> Attributes:
     """Return a record's attributes, with the exception of its body unless they have one."""
-    if _text_of_attributes(record):
+    record = log.record
+    if log.reading.severity < MIN_SEVERITY or _text_of_attributes(record):
         return record.attributes
     fields = zip(EXCEPTION, exception_in_body(_body_text(record)), strict=True)
     stated = {key: text for key, text in fields if text}

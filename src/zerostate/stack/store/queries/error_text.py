@@ -92,14 +92,16 @@ def _exception_in(dialect: Dialect, body: str) -> tuple[str, str, str]:
         f"{stacktrace}, {_literal(dialect, log_exceptions.FRAMES)}, ' '"
     )
     message = f"coalesce(nullif({message}, ''), {headers})"
-    return kind, message, _unescaped(dialect, stacktrace)
+    between = _literal(dialect, log_exceptions.BETWEEN_LINES)
+    line_break = exp.convert("\n").sql(dialect)
+    lines = _FUNCTIONS[dialect][2].format(f"{stacktrace}, {between}, {line_break}")
+    return kind, message, _unescaped(dialect, lines)
 
 
 def _string_in(dialect: Dialect, body: str, start: str, value: str) -> str:
     member = f"{_FIRST_MATCH[dialect]}({body}, {_literal(dialect, start + value)})"
-    return _FUNCTIONS[dialect][2].format(
-        f"{member}, {_literal(dialect, f'^{start}')}, ''"
-    )
+    before_text = _literal(dialect, f"^{start}{log_exceptions.OPENING}")
+    return _FUNCTIONS[dialect][2].format(f"{member}, {before_text}, ''")
 
 
 def _literal(dialect: Dialect, pattern: str) -> str:
