@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 from kit.page.access import accessible, fits
 from kit.page.spans import MARKUP_NAME, send
 from kit.processes.stack import StackProcess
-from kit.stack.logs import exception_record, log_request
+from kit.stack.logs import exception_record, log_request, text_record
 from kit.stack.spans import T0_NS, of_service, span, span_id, trace_id
 from zerostate.stack.otlp import Event, SpanKind
 
@@ -28,6 +28,15 @@ def failure(trace, bug, route="POST /orders"):
     return of_service(bug.split()[0], failed)
 
 
+def send_logs(stack, *records):
+    httpx.post(
+        f"{stack.ready['otlp_http']}/v1/logs",
+        content=log_request(*records),
+        headers={"Content-Type": "application/x-protobuf"},
+        timeout=60,
+    ).raise_for_status()
+
+
 @pytest.fixture(scope="module")
 def failing(tmp_path_factory):
     """Start a dedicated stack, because the tests change the states of its groups."""
@@ -39,12 +48,7 @@ def failing(tmp_path_factory):
         send(stack, *java, ago_min=5)
         send(stack, failure(3, "python group-parse"), failure(4, "go price"))
         record = exception_record("OSError", MARKUP_NAME, time.time_ns(), MARKUP_NAME)
-        httpx.post(
-            f"{stack.ready['otlp_http']}/v1/logs",
-            content=log_request(record),
-            headers={"Content-Type": "application/x-protobuf"},
-            timeout=60,
-        ).raise_for_status()
+        send_logs(stack, record)
         yield stack
 
 
@@ -111,6 +115,24 @@ def test_logged_exception_links_to_its_records(page, failing):
     group.get_by_role("link", name="Search for similar log records").click()
     expect(page.locator("main")).to_contain_text("failed")
     assert "/logs?" in page.url
+
+
+def test_exception_in_a_json_body_links_to_its_records(page, tmp_path):
+    stack_trace = "shop.PriceException: no price\n\tat shop.Cart.total(Cart.java:12)"
+    bodies = [
+        {"message": "cannot pay", "stack_trace": stack_trace},
+        {"message": "late"},
+    ]
+    records = (
+        text_record(json.dumps(each), time.time_ns(), severity_number=17)
+        for each in bodies
+    )
+    with StackProcess(tmp_path) as stack:
+        send_logs(stack, *records)
+        group = open_group(page, stack, "PriceException")
+        group.get_by_role("link", name="Search for similar log records").click()
+        expect(page.locator(".log")).to_have_count(1)
+        expect(page.locator(".log")).to_contain_text("cannot pay")
 
 
 def test_phone_aligns_the_facts_and_clips_nothing(phone, failing):

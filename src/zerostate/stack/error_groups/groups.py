@@ -180,6 +180,8 @@ def _group_json(
             for each in map(failures.failure, samples)
         ],
     }
+    if example.is_in_body:
+        group["isInLogBody"] = True
     # A row that stands for others has the user of the newest, which may be after the range.
     users = rows["user"][(rows["shape"] >= 0) | (rows["last_ns"] < window.end_ns)]
     if count := int(np.count_nonzero(np.unique(users))):

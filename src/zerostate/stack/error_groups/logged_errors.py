@@ -90,7 +90,8 @@ class LoggedErrors:
             if (failure := known.get(listed["by_message"])) is None:
                 if (log := await self._load(listed)) is None:
                     continue
-                failure = Failure.of(_cause(log))
+                is_in_body = not exception_text(log.record.attributes)
+                failure = Failure.of(_cause(log))._replace(is_in_body=is_in_body)
             failures[row] = failure._replace(
                 trace_id=listed["trace_id"],
                 start_ns=listed["time_ns"],

@@ -75,6 +75,7 @@ class ErrorGroup(TypedDict):
     traceql: str
     samples: list[ErrorSample]
     exceptionType: NotRequired[str]
+    isInLogBody: NotRequired[bool]
     endpoints: NotRequired[list[AffectedEndpoint]]
     users: NotRequired[AffectedUsers]
     formerIds: NotRequired[list[str]]

@@ -188,6 +188,7 @@ class Failure(NamedTuple):
             log record the error.
         is_from_log: Whether the exception is that of a log record.
         user: The `user_hash` of the trace's user.
+        is_in_body: Whether a log record outside failed traces has the exception in its body.
     """
 
     group_id: str
@@ -211,6 +212,7 @@ class Failure(NamedTuple):
     is_provisional: bool
     is_from_log: bool
     user: int = 0
+    is_in_body: bool = False
 
     @classmethod
     def of(cls, cause: TraceError) -> Self:

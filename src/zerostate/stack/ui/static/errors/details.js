@@ -38,10 +38,13 @@ export function groupDetails(page, range, group, onStatus) {
   const times = { start: Math.floor(range.startMs) * 1000, end: Math.ceil(range.endMs) * 1000 };
   const scope = { ...times, environment: range.environment };
   const isLogged = group.impact === "logged";
-  const attributes = group.exceptionType && `exception.type="${group.exceptionType}"`;
+  // Each logger has its own field for the type, or writes it only in the stack trace.
+  const ofType = group.isInLogBody
+    ? { words: group.exceptionType }
+    : { attributes: group.exceptionType && `exception.type="${group.exceptionType}"` };
   const search = isLogged
     ? link(
-        buildUrl("/logs", { service: group.service, attributes, ...viewParams(range) }),
+        buildUrl("/logs", { service: group.service, ...ofType, ...viewParams(range) }),
         "Search for similar log records",
       )
     : link(buildUrl("/search", { traceql, ...rangeParams(range) }), "Search for similar traces");
