@@ -102,16 +102,16 @@ def test_rule_counts_a_field_named_level_whose_value_is_no_severity(stack):
 
 def test_backtest_counts_a_window_that_is_no_multiple_of_the_interval(stack):
     text = _file("log_records > 0").replace("range: 2m", "range: 90s")
-    stack.clock.advance(220)
+    stack.clock.advance(250)
     _log(stack)
-    stack.clock.advance(380)
+    stack.clock.advance(350)
     api = AlertsApi(None, stack.reader, lambda: T0_NS, stack.clock, logs=stack.logs)
     client = AppClient(Starlette(routes=api.routes()))
 
     [checked] = client.post("/api/zs/alerts/check", content=text).json()["rules"]
 
     assert [(each["startsAt"], each["endsAt"]) for each in checked["fired"]] == [
-        (format_time(T0_NS + 240 * 10**9), format_time(T0_NS + 360 * 10**9))
+        (format_time(T0_NS + 300 * 10**9), format_time(T0_NS + 360 * 10**9))
     ]
 
 

@@ -72,6 +72,25 @@ def test_queries_find_all_own_traces_and_mark_any_others(
         assert ("inexact" in queries) == (found != set(own))
 
 
+def test_requests_beyond_the_spans_that_were_read_are_selected_by_symptom(recording):
+    async def scenario():
+        async with watched(recording[0]) as stack:
+            await stack.incidents(620)
+            return stack.listing.evaluator.results.incidents[0][0]
+
+    incident = asyncio.run(scenario())
+    [read] = incident.operations
+    extrapolated = read._replace(affected=2 * read.affected, failed=2 * read.failed)
+
+    by_id, by_symptom = (
+        incident_queries.affected_traces(incident, each, incident.end_s)["failed"]
+        for each in (read, extrapolated)
+    )
+
+    assert "trace:id" in by_id
+    assert "trace:id" not in by_symptom
+
+
 def test_each_incident_reports_only_its_own_requests_and_errors(recording):
     async def scenario():
         async with watched(recording[0]) as stack:

@@ -139,6 +139,15 @@ def test_rate_of_a_cron_job_has_no_spike_at_either_end(run, exports_s):
     run(scenario)
 
 
+def test_rate_of_a_process_that_already_ran_covers_only_its_exports(run):
+    async def scenario(metrics, api, clock):
+        points = [point(-36_000, at_s, 500 + at_s) for at_s in (10, 20, 30)]
+        await metrics.write_protobuf(metric_request("counter", points))
+        assert await api.values("rate", 1) == pytest.approx([1])
+
+    run(scenario)
+
+
 def test_chart_names_the_values_of_the_omitted_groups(run):
     async def scenario(metrics, api, clock):
         points = [point(0, 60, 30 - n, {"route": f"/{n}"}) for n in range(30)]
