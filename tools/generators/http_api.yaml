@@ -255,6 +255,7 @@ fields:
   bounds: boundaries of the histogram buckets in µs
   reportedBy: the service that recorded the origin span
   exceptionType: type of the outermost exception
+  isInLogBody: whether the exception is in the body of its log records, not in their attributes
   stackTrace: only if the group was requested by `id`
   sampledOutSpans: the dropped spans that were sampled out, by component
   unstoredItems: by signal

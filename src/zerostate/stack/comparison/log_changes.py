@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple, TypeAlias
 
 from zerostate._base.caches import LruCache
-from zerostate.stack.error_groups.messages import exception_fields
+from zerostate.stack.error_groups.messages import exception_of
 from zerostate.stack.otlp.log_model import SEVERITY_NUMBERS
 from zerostate.stack.selection.fitting import fitting_page
 from zerostate.stack.store import LogPage, LogQuery, LogReader, StoredLog
@@ -219,10 +219,6 @@ def _compare(
             )
         )
     return changes
-
-
-def exception_of(log: StoredLog) -> tuple[str, ...]:
-    return tuple(exception_fields(dict(log.record.attributes)))
 
 
 def message_in(log: StoredLog) -> Message:
