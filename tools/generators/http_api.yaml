@@ -388,7 +388,7 @@ sections:
       returns: RunningList
     /api/zs/traces/{trace_id}/outline:
       returns: Outline
-      summary: The spans of a trace without attributes, as one array per field. `unshared` lists the missing parents that a peer does not share, and `unmarkedFailures` the spans that have [failed](requests.md#outcomes) without an error status.
+      summary: The spans of a trace without attributes, as one array per field. `selfNs` has the self times that are less than the `duration`, by index. `unshared` lists the missing parents that a peer does not share, and `unmarkedFailures` the spans that have [failed](requests.md#outcomes) without an error status.
     /api/zs/traces/{trace_id}/conversation:
       returns: Conversation
       summary: The GenAI `calls` of a trace, or of its span `spanId`, with the `input` and `output` messages from attributes, events and log records. It is `truncated` beyond 10,000 log records.

@@ -1119,6 +1119,7 @@ export interface Outline extends OutlineSummaries {
   /** clock skew adjustment in ns, by span index */
   clockOffset: Record<string, number>;
   clocks: SkewedClock[];
+  selfNs: Record<string, number>;
   /** `service.name` of each service that is shown with its namespace */
   plainNames?: Record<string, string>;
   /** by span index; an `ended` span has not been exported yet */

@@ -35,7 +35,9 @@ def _query(request):
 def test_only_colliding_names_are_qualified():
     async def request(client, reader):
         trace = await client.trace(trace_id(1).hex())
-        outline = outline_columns(trace_id(1), await reader.outline_table(trace_id(1)))
+        outline = outline_columns(
+            trace_id(1), await reader.outline_table(trace_id(1)), {}
+        )
         return trace, outline, await fetch_error_origin(client, trace)
 
     trace, outline, origin = _query(request)

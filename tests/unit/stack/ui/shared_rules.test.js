@@ -20,7 +20,6 @@ import {
 } from "./static/search/conditions.js";
 import { contextAt, suggestions } from "./static/search/suggest.js";
 import { isMetrics, significantTokens } from "./static/search/tokens.js";
-import { selfNs } from "./static/trace/self_time.js";
 
 const read = (path) => readFileSync(new URL(path, import.meta.url), "utf8");
 const RULES = JSON.parse(read("./shared_rules.json"));
@@ -88,18 +87,6 @@ test("names are shown as on the server", () => {
 
 test("a trace id may start with 0x, as on the server", () => {
   assert.equal(parseTraceId("0xAB12").traceId, "ab12");
-});
-
-test("self times are the same as on the server", () => {
-  for (const { name, spans, selfNs: expected } of RULES.selfTimes) {
-    const nodes = spans.map(([, startNs, endNs]) => ({
-      offsetNs: startNs,
-      durationNs: endNs - startNs,
-      children: [],
-    }));
-    spans.forEach(([parent], index) => nodes[parent]?.children.push(nodes[index]));
-    assert.deepEqual(nodes.map(selfNs), expected, name);
-  }
 });
 
 test("the frames that identify an error are shown as application frames", () => {

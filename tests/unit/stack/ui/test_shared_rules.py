@@ -23,8 +23,6 @@ from zerostate.stack.ui.routes import _VIEWS
 from zerostate.trace_analysis.error_groups.fingerprint import root_cause
 from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.trace_analysis.reading.requests import OUTSIDE_REQUESTS
-from zerostate.trace_analysis.reading.timed_spans import TimedSpan
-from zerostate.trace_analysis.timing.self_time import self_times_ns
 from zerostate.units import format_duration
 
 RULES = json.loads(Path(__file__).with_name("shared_rules.json").read_bytes())
@@ -70,16 +68,6 @@ def test_traceql_tokens(row):
     *found, _end = tokens(" /* a */ ".join(row["texts"]) + " // b")
 
     assert [(t.kind, t.text) for t in found] == [(row["kind"], t) for t in row["texts"]]
-
-
-@pytest.mark.parametrize("case", RULES["selfTimes"], ids=lambda case: case["name"])
-def test_self_times(case):
-    spans = [
-        TimedSpan(index, None if parent < 0 else parent, start_ns, end_ns, "host")
-        for index, (parent, start_ns, end_ns) in enumerate(case["spans"])
-    ]
-
-    assert self_times_ns(spans) == dict(enumerate(case["selfNs"]))
 
 
 @pytest.mark.parametrize("case", RULES["frames"])

@@ -17,7 +17,7 @@ import { taskSteps } from "./static/trace/folds.js";
 import { buildTrace, rawStartNs, rowsOf, titleSpan } from "./static/trace/model.js";
 import { framesOf, operationsOf } from "./static/trace/operations.js";
 import { readPath } from "./static/trace/critical_path.js";
-import { busyNs, selfNs } from "./static/trace/self_time.js";
+import { busyNs } from "./static/trace/periods.js";
 import {
   FULL_VIEWPORT,
   byKey,
@@ -70,6 +70,7 @@ function outline(spans, more = {}) {
     storedIds: {},
     clockOffset: {},
     clocks: [],
+    selfNs: Object.fromEntries(spans.map(({ selfNs }, place) => [place, selfNs])),
     ...more,
   };
 }
@@ -160,16 +161,6 @@ test("a span that ends before it starts has zero duration", () => {
   assert.equal(trace(span("a", "", 1, 0)).durationNs, 0);
 });
 
-test("selfNs excludes time covered by children", () => {
-  const children = [
-    span("b", "a", 10, 30),
-    span("c", "a", 20, 40),
-    span("d", "a", 25, 28),
-    span("e", "a", 90, 200),
-  ];
-  assert.equal(selfNs(at(trace(span("a", "", 0, 100), ...children), "a")), 100 - 30 - 10);
-});
-
 test("filters keep matching spans and their ancestors", () => {
   const built = trace(
     span("a", "", 0, 99, { service: "web" }),
@@ -233,9 +224,9 @@ test("readPath groups segments by span and skips unknown spans", () => {
 
 test("operationsOf merges spans with the same call path", () => {
   const built = trace(
-    span("a", "", 0, 100, { name: "page" }),
+    span("a", "", 0, 100, { name: "page", selfNs: 20 }),
     span("b", "a", 0, 30, { name: "q" }),
-    span("c", "a", 30, 80, { name: "q", status: 2 }),
+    span("c", "a", 30, 80, { name: "q", status: 2, selfNs: 40 }),
     span("d", "c", 40, 50, { name: "q" }),
     span("e", "9", 0, 5, { name: "late" }),
   );

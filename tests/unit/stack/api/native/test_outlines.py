@@ -62,6 +62,7 @@ def test_outline_columns():
         "storedIds": {},
         "clockOffset": {},
         "clocks": [],
+        "selfNs": {"0": 8 * MS_NS},
         "templates": {span_id(2).hex(): 0},
     }
 
@@ -92,6 +93,34 @@ def test_outline_reports_clock_skew_by_host():
     # Sorted by uncorrected start time, so the root span comes last.
     assert body["clockOffset"] == {"0": 65 * MS_NS, "1": 65 * MS_NS}
     assert body["clocks"] == [{"host": "north", "offset": 65 * MS_NS, "spanCount": 2}]
+    assert body["selfNs"] == {"2": 50 * MS_NS}
+
+
+def test_outline_counts_the_self_time_of_a_duplicated_call_once():
+    def call(number, **times):
+        facts = (("db.system.name", "postgresql"), ("db.query.text", "SELECT a FROM b"))
+        return span(
+            1, number, parent=1, kind=SpanKind.CLIENT, attributes=facts, **times
+        )
+
+    page = span(1, 1, duration_ms=100)
+    outer, inner = call(2, duration_ms=50), call(3, start_ms=1, duration_ms=48)
+    groups = of_service("web", page, outer), of_service("web", inner, scope="driver")
+
+    body = _get("1/outline", *groups).json()
+
+    assert body["duplicates"] == {span_id(3).hex(): span_id(2).hex()}
+    assert body["selfNs"] == {"0": 50 * MS_NS, "1": 2 * MS_NS}
+
+
+def test_outline_takes_the_self_time_of_an_unfinished_span_from_its_elapsed_time():
+    page = span(1, 1, duration_ms=0)
+    query = span(1, 2, parent=1, start_ms=30, duration_ms=50)
+
+    body = _get("1/outline", of_service("web", page, query)).json()
+
+    assert body["unfinishedNs"] == {"0": 80 * MS_NS}
+    assert body["selfNs"] == {"0": 30 * MS_NS}
 
 
 def test_server_span_with_shared_id_is_found_by_stored_id():

@@ -1,9 +1,12 @@
 """Columnar trace outlines, computed in Arrow without per-span Python objects."""
 
 from collections import Counter
+from collections.abc import Mapping
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
 from zerostate.stack.api.native.trace.trace_schemas import Outline, SkewedClock
 from zerostate.stack.store.model.service_identity import Service, display_names
@@ -11,13 +14,17 @@ from zerostate.stack.store.model.timed_columns import timed_spans_in
 from zerostate.stack.store.queries.span_ids import span_ids
 from zerostate.trace_analysis.reading.timed_spans import parents_first
 from zerostate.trace_analysis.timing.clock_skew import clock_offsets
+from zerostate.trace_analysis.timing.self_time import self_time_column
 from zerostate.trace_analysis.timing.unfinished import unfinished_spans
 
 
-def outline_columns(trace_id: bytes, spans: pa.Table) -> Outline:
+def outline_columns(
+    trace_id: bytes, spans: pa.Table, duplicates: Mapping[str, str]
+) -> Outline:
     """Return the body of ``/api/zs/traces/{trace_id}/outline``.
 
-    `spans` is a non-empty result of `Reader.outline_table`.
+    `spans` is a non-empty result of `Reader.outline_table`. `duplicates` maps the hex id
+    of a span that repeats a sibling's call to that sibling's.
     """
     # Combining copies even a single chunk.
     column = {
@@ -39,6 +46,9 @@ def outline_columns(trace_id: bytes, spans: pa.Table) -> Outline:
     }
     parents = pc.index_in(parent_ids, value_set=ids)
     offsets, clocks = _clocks(spans, relative_starts, column["duration_ns"], parents)
+    may_be_unfinished = pc.min(column["duration_ns"].take(parents)).as_py() == 0
+    # The search is expensive, and few traces have a parent without a duration.
+    unfinished = unfinished_spans(timed_spans_in(spans)) if may_be_unfinished else {}
     stored_ids = column["stored_id"]
     renamed = pc.indices_nonzero(pc.not_equal(ids, stored_ids)).to_pylist()
     outline: Outline = {
@@ -57,14 +67,47 @@ def outline_columns(trace_id: bytes, spans: pa.Table) -> Outline:
         "storedIds": {index: stored_ids[index].as_py().hex() for index in renamed},
         "clockOffset": offsets,
         "clocks": clocks,
+        "selfNs": _self_times(
+            _nested_parents(parents, ids, duplicates),
+            _adjusted(relative_starts, offsets),
+            _adjusted(column["duration_ns"], unfinished),
+        ),
     }
     if plain:
         outline["plainNames"] = plain
-    # The search is expensive, and few traces have a parent without a duration.
-    may_be_unfinished = pc.min(column["duration_ns"].take(parents)).as_py() == 0
-    if may_be_unfinished and (unfinished := unfinished_spans(timed_spans_in(spans))):
+    if unfinished:
         outline["unfinishedNs"] = unfinished
     return outline
+
+
+def _self_times(
+    parents: NDArray[np.int_],
+    starts_ns: NDArray[np.float64],
+    durations_ns: NDArray[np.float64],
+) -> dict[int, int]:
+    self_ns = self_time_column(parents, starts_ns, durations_ns)
+    reduced = np.flatnonzero(self_ns < durations_ns)
+    return dict(zip(reduced.tolist(), map(int, self_ns[reduced].tolist()), strict=True))
+
+
+def _nested_parents(
+    parents: pa.Array, ids: pa.Array, duplicates: Mapping[str, str]
+) -> NDArray[np.int_]:
+    """Return the parent indices with each duplicate below its original, so that a call counts once."""
+    nested = np.array(parents.fill_null(-1), int)
+    if duplicates:
+        index_of = {each.hex(): index for index, each in enumerate(ids.to_pylist())}
+        for duplicate, original in duplicates.items():
+            # The attributes are read separately, so they may have newer spans.
+            if duplicate in index_of and original in index_of:
+                nested[index_of[duplicate]] = index_of[original]
+    return nested
+
+
+def _adjusted(column: pa.Array, additions: Mapping[int, int]) -> NDArray[np.float64]:
+    values = np.array(column, float)
+    values[list(additions)] += np.array(list(additions.values()), float)
+    return values
 
 
 def _services(names: pa.Array, namespaces: pa.Array) -> tuple[list[Service], pa.Array]:

@@ -104,7 +104,7 @@ class OutlinesApi:
 
         def respond() -> Response:
             summaries = summary_fields(trace) if trace else omitted
-            outline = outline_columns(trace_id, spans)
+            outline = outline_columns(trace_id, spans, summaries.get("duplicates", {}))
             if states:
                 outline["states"] = states
             if unshared:

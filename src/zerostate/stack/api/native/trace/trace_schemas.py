@@ -66,6 +66,7 @@ class Outline(OutlineSummaries):
     storedIds: dict[int, str]
     clockOffset: dict[int, int]
     clocks: list[SkewedClock]
+    selfNs: dict[int, int]
     plainNames: NotRequired[dict[str, str]]
     states: NotRequired[Annotated[Mapping[int, str], dict[int, SpanState]]]
     unfinishedNs: NotRequired[dict[int, int]]

@@ -6,7 +6,7 @@
 import { h, untrustedName, untrustedText } from "../base/dom.js";
 import { duration, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
-import { busyNs, periodsOf } from "../trace/self_time.js";
+import { busyNs, periodsOf } from "../trace/periods.js";
 
 const MAX_ROWS = 12;
 

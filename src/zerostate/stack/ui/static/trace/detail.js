@@ -15,7 +15,6 @@ import { messageSection } from "./conversation.js";
 import { queueWaitNs, rawStartNs } from "./model.js";
 import { lengthNs } from "./critical_path.js";
 import { PROFILE_EVENT, profileSection } from "./profile.js";
-import { selfNs } from "./self_time.js";
 import { elapsedText } from "./span_row.js";
 
 /** The attribute in which the query API reports warnings about a span. */
@@ -192,7 +191,7 @@ function facts({ trace, span, path }, onSelect) {
     h("small", {}, STATE_NOTES[span.state] ?? (span.durationNs ? "" : NO_DURATION_NOTE)),
   );
   if (span.children.length && !span.state)
-    add("Self time", duration(selfNs(span)), h("small", {}, "excluding children"));
+    add("Self time", duration(span.selfNs), h("small", {}, "excluding children"));
   const preceding = list.lastElementChild;
   // The path loads after the first paint, so possibly after these details.
   path.then(

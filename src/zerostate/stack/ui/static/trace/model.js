@@ -25,6 +25,7 @@ const ID_DIGITS = 16;
  * @property {SpanState | "unfinished" | ""} state Empty for a span that was exported with its end. Otherwise the duration is the elapsed time.
  * @property {number} offsetNs Since the trace's start.
  * @property {number} durationNs
+ * @property {number} selfNs The part of the duration that no child covers.
  * @property {number} [recordedWaitNs] The time in the queue, as its worker measured it.
  * @property {number} clockOffsetNs Clock skew adjustment.
  * @property {number} depth 0 for a root.
@@ -156,6 +157,7 @@ function readSpans(outline, isUnadjusted) {
   return ids.map((spanId, at) => {
     const parent = outline.parent[at];
     const clockOffsetNs = outline.clockOffset[at] ?? 0;
+    const durationNs = outline.unfinishedNs?.[at] ?? outline.duration[at];
     return {
       type: "span",
       key: at,
@@ -170,7 +172,8 @@ function readSpans(outline, isUnadjusted) {
       isUnmarked: unmarked.has(spanId),
       state: outline.states?.[at] ?? (outline.unfinishedNs?.[at] ? "unfinished" : ""),
       offsetNs: outline.start[at] + (isUnadjusted ? 0 : clockOffsetNs),
-      durationNs: outline.unfinishedNs?.[at] ?? outline.duration[at],
+      durationNs,
+      selfNs: outline.selfNs[at] ?? durationNs,
       clockOffsetNs,
       depth: 0,
       parent: null,

@@ -2,7 +2,6 @@
 // Operation tree for flame graphs and comparisons: merges spans with the same call path. Pure.
 
 /** @import { Span, Trace, TreeNode } from "./model.js" */
-import { selfNs } from "./self_time.js";
 
 /**
  * @typedef {object} Operation Spans with the same name, service and ancestor operations.
@@ -88,7 +87,7 @@ function add(to, span) {
   to.spanCount += 1;
   to.errorCount += Number(span.status === "ERROR");
   to.durationNs += span.durationNs;
-  to.selfNs += selfNs(span);
+  to.selfNs += span.selfNs;
   if (!to.longest || span.durationNs > to.longest.durationNs) to.longest = span;
 }
 

@@ -10,7 +10,7 @@ import { readableName } from "../base/readable_names.js";
 import { lengthNs } from "./critical_path.js";
 import { hasOnlyDuplicates } from "./folds.js";
 import { queueWaitNs } from "./model.js";
-import { busyNs } from "./self_time.js";
+import { busyNs } from "./periods.js";
 
 /** Indentation stops at this depth so that names stay legible. */
 const MAX_INDENT = 40;

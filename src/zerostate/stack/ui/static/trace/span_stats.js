@@ -2,7 +2,6 @@
 // Aggregate statistics for groups of spans. Pure.
 
 /** @import { Span } from "./model.js" */
-import { selfNs } from "./self_time.js";
 
 /**
  * @typedef {object} SpanStats
@@ -39,7 +38,7 @@ export function spanStats(spans, keyOf) {
       longest: group.reduce((a, b) => (b.durationNs > a.durationNs ? b : a)),
       spanCount: group.length,
       errorCount: group.filter((span) => span.status === "ERROR").length,
-      selfNs: group.reduce((sum, span) => sum + selfNs(span), 0),
+      selfNs: group.reduce((sum, span) => sum + span.selfNs, 0),
       totalNs: ordered.reduce((sum, ns) => sum + ns, 0),
       minNs: ordered[0],
       medianNs: ordered.length % 2 ? ordered[middle] : (ordered[middle - 1] + ordered[middle]) / 2,
