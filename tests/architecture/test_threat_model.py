@@ -18,7 +18,7 @@ def test_threats_and_the_marks_of_tests_match() -> None:
 
 def test_every_non_get_route_is_classified_as_read_or_write() -> None:
     """A read token must not be able to store anything; see `WRITING_PATHS`."""
-    read_only_paths = {"/api/transform", "/api/zs/alerts/check"}
+    read_only_paths = {"/api/transform", "/api/zs/alerts/check", "/api/zs/stack-parts"}
     stack = ROOT / "src/zerostate/stack"
     source = "".join(
         path.read_text()

@@ -35,8 +35,8 @@ from python_reference import (
 )
 from response_types import declarations
 
+from zerostate.stack.api.native.stack_parts import MAX_STACK_TRACE_CHARS
 from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
-from zerostate.trace_analysis.error_groups import fingerprint
 from zerostate.trace_analysis.labels import readable_names
 
 DOCS = ROOT / "docs"
@@ -45,20 +45,22 @@ SOURCE = yaml.safe_load(Path(__file__).with_name("references.yaml").read_text())
 """The parts of the references that cannot be derived from the code."""
 
 
-def name_rules() -> str:
-    """Return the rules for readable names and library frames as a JavaScript module."""
-    files = json.dumps(fingerprint.LIBRARY_FILE.pattern)
-    functions = json.dumps(fingerprint.LIBRARY_FUNCTION.pattern)
+def server_constants() -> str:
+    """Return the constants that the web UI shares with Python as a JavaScript module."""
+    constants = {
+        "MAX_NAME_CHARS": readable_names.MAX_CHARS,
+        "MAX_STACK_TRACE_CHARS": MAX_STACK_TRACE_CHARS,
+    }
     lines = [
         "// @ts-check",
-        "// Generated from readable_names.py and fingerprint.py by `make docs`; do not edit.",
+        "// Generated from the Python source by `make docs`; do not edit.",
         "",
-        f"export const LIBRARY_FILE = new RegExp({files});",
-        f"export const LIBRARY_FUNCTION = new RegExp({functions});",
+        *(
+            f"export const {name} = {json.dumps(value)};"
+            for name, value in constants.items()
+        ),
         "",
-        f"export const MAX_CHARS = {readable_names.MAX_CHARS};",
-        "",
-        "export const RULES = [",
+        "export const NAME_RULES = [",
     ]
     for condition, substitutions in readable_names.RULES:
         regex = f'new RegExp({json.dumps(condition)}, "is")'
@@ -87,7 +89,7 @@ def render() -> dict[Path, str]:
     files = {
         DOCS / "reference" / "openapi.json": json.dumps(openapi(), indent=1) + "\n",
         UI / "responses.d.ts": declarations(schemas()),
-        UI / "static" / "base" / "name_rules.js": name_rules(),
+        UI / "static" / "base" / "server_constants.js": server_constants(),
     }
     for path, (title, body) in pages.items():
         generator = os.path.relpath(Path(__file__).resolve(), path.parent)

@@ -478,6 +478,10 @@ sections:
       summary: The first and the last occurrence and version of an error group in each of its `environments`; none if the group has expired. Unless `complete`, there may be earlier occurrences.
       query: wait
       returns: ErrorGroupHistory
+    /api/zs/stack-parts:
+      summary: Divides the stack trace in the body's `text`, of up to 200,000 characters, into lines of messages and frames. A frame's `text` has a shortened form of its `path`. Stores nothing.
+      body: [application/json]
+      returns: StackParts
     /api/zs/triage/errors/{group_id}:
       summary: Sets the status of an error group. An open group must have occurred in the time range.
       query: status! start end since environment

@@ -9,6 +9,8 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
+from starlette.requests import Request
+
 from zerostate.errors import InvalidQueryError
 from zerostate.ids import parse_trace_id
 from zerostate.stack.otlp import SpanKind
@@ -41,6 +43,17 @@ def bounded(name: str, text: str) -> str:
             f"parameter '{name}' is longer than {MAX_TEXT_CHARS} characters"
         )
     return text
+
+
+async def read_body(request: Request, max_bytes: int) -> bytes:
+    body = bytearray()
+    async for part in request.stream():
+        body += part
+        if len(body) > max_bytes:
+            raise InvalidQueryError(
+                f"the body exceeds the limit of {max_bytes:,} bytes"
+            )
+    return bytes(body)
 
 
 def parse_int(name: str, text: str, lowest: int, highest: int) -> int:

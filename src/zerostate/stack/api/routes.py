@@ -23,6 +23,7 @@ from zerostate.stack.api.native.queues import QueuesApi
 from zerostate.stack.api.native.running import RunningApi
 from zerostate.stack.api.native.service_graph import ServiceGraphApi
 from zerostate.stack.api.native.spans import SpansApi
+from zerostate.stack.api.native.stack_parts import stack_parts_route
 from zerostate.stack.api.native.statements import queries_route
 from zerostate.stack.api.native.task_network.jobs import JobsApi
 from zerostate.stack.api.native.task_network.network import NetworkApi
@@ -107,6 +108,7 @@ def query_routes(
         *ProfilesApi(live).routes(),
         *RunningApi(running).routes(),
         *SpansApi(reader, clock).routes(),
+        stack_parts_route(),
         *TasksApi(live, clock, running).routes(),
         *V3Api(reader, live).routes(),
         *MonitorApi(reader, clock).routes(),

@@ -3,6 +3,7 @@
 from typing import Literal, NotRequired, TypedDict
 
 from zerostate.stack.derived.schemas import Precision
+from zerostate.trace_analysis.error_groups.stack_parts import PartKind
 
 Impact = Literal["request", "job", "logged", "retried", "handled", "background"]
 
@@ -95,3 +96,13 @@ class ErrorGroups(TypedDict):
     complete: bool
     lagging: NotRequired[bool]
     preview: bool
+
+
+class StackPart(TypedDict):
+    kind: PartKind
+    text: str
+    path: str
+
+
+class StackParts(TypedDict):
+    parts: list[StackPart]

@@ -1710,6 +1710,16 @@ export interface Spans extends Paginated {
   services?: string[];
 }
 
+export interface StackPart {
+  kind: "message" | "application" | "library";
+  text: string;
+  path: string;
+}
+
+export interface StackParts {
+  parts: StackPart[];
+}
+
 export interface Stage {
   name: string;
   spanId: string;

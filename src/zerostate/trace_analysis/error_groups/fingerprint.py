@@ -67,15 +67,19 @@ BLANK_LINES: Final = r"[ \t\r\n]*\n"
 
 _BEFORE_TEXT: Final = re.compile(rf"{BLANK_LINES}(?=[ \t\r]*[^ \t\r\n])")
 
-# The web UI has a copy of the next two patterns, which a test compares.
-LIBRARY_FILE: Final = re.compile(
+INSTALLATION: Final = (
     r"/(?:site-packages|dist-packages|node_modules|gems|vendor|pkg/mod|go/src"
-    r"|lib(?:64)?/(?:python|ruby)[\d.t]*|Python\d*/Lib)/|^(?:node:|internal/.*\.js$|<)"
+    r"|lib(?:64)?/(?:python|ruby)[\d.t]*|Python\d*/Lib)/"
+)
+"""The directories in which libraries are installed."""
+
+LIBRARY_FILE: Final = re.compile(
+    rf"{INSTALLATION}|^(?:node:|internal/.*\.js$|<)"
     r"|@v\d.*\.go$|^(?:runtime|net|database|encoding|reflect|sync|testing)/.*\.(?:go|s)$"
     r"|^[A-Za-z]:.*/Lib/.*\.py$"
     r"|/\.?cargo/(?:registry|git)/|^/rustc/|/rustlib/src/"
 )
-LIBRARY_FUNCTION: Final = re.compile(
+_LIBRARY_FUNCTION: Final = re.compile(
     r"^(?:java|javax|jakarta|jdk|sun|com\.sun|kotlinx?|scala|reactor|okhttp3|feign|akka"
     r"|io\.(?:opentelemetry|netty|grpc|micrometer|undertow|vertx|quarkus|lettuce|ktor)"
     r"|com\.(?:zaxxer|fasterxml|mysql|mongodb|google\.common)|redis\.clients"
@@ -91,7 +95,7 @@ LIBRARY_FUNCTION: Final = re.compile(
     r"|Kernel|Task|GenServer)\.).*/\d+$"  # Elixir
 )
 
-_NO_SOURCE: Final = ("Unknown Source", "Native Method")
+NO_SOURCE: Final = ("Unknown Source", "Native Method")
 """What the JVM prints instead of the file of generated and native code."""
 
 _UNTYPED: Final = re.compile(
@@ -368,18 +372,19 @@ def _package_entries(frames: dict[str, Frame]) -> Iterator[str]:
             yield name
 
 
+def is_library(frame: Frame) -> bool:
+    path = frame.path.replace("\\", "/")
+    return bool(LIBRARY_FILE.search(path) or _LIBRARY_FUNCTION.search(frame.function))
+
+
 def _application_frames(frames: list[Frame]) -> list[Frame]:
-    own = []
-    for frame in _without_native_ruby(frames):
-        path = frame.path.replace("\\", "/")
-        if not (
-            LIBRARY_FILE.search(path)
-            or LIBRARY_FUNCTION.search(frame.function)
-            or frame.function in _COMPREHENSIONS
-        ):
-            own.append(frame._replace(path=path))
+    own = [
+        frame._replace(path=frame.path.replace("\\", "/"))
+        for frame in _without_native_ruby(frames)
+        if not (is_library(frame) or frame.function in _COMPREHENSIONS)
+    ]
     # In a build without debug information, no frame has a source.
-    return [frame for frame in own if frame.path not in _NO_SOURCE] or own
+    return [frame for frame in own if frame.path not in NO_SOURCE] or own
 
 
 def _without_native_ruby(frames: list[Frame]) -> list[Frame]:

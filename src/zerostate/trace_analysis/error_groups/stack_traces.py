@@ -40,6 +40,7 @@ class Thrown:
 
 
 _PYTHON_FRAME: Final = re.compile(r' +File "([^"]+)", line (\d+), in (.+)')
+PYTHON_LOCATION: Final = re.compile(r'[ |]*File "([^"]+)", line (\d+),?')
 _PYTHON_LINE: Final = re.compile(r'[ |]+File "[^"]+", line \d+, in ')
 _PYTHON_MEMBER: Final = re.compile(r" *(?:\+-)?\+-{16} (?:\d+|\.\.\.) -{16}")
 _PYTHON_CAUSE: Final = "The above exception was the direct cause"
@@ -75,7 +76,7 @@ _RUBY_FRAME: Final = re.compile(
     r"\s*(from )?(\S[^:]*(?::[^:]+)?):(\d+):in [`']([^']+)'(?:: (.*))?"
 )
 _RUBY_TYPE: Final = re.compile(r"(.*) \(([A-Z][\w:]*)\)$")
-_GO_LOCATION: Final = re.compile(r"\s+(\S+\.(?:go|s)):(\d+)")
+GO_LOCATION: Final = re.compile(r"\s+(\S+\.(?:go|s)):(\d+)")
 _PHP_LINE: Final = re.compile(r"#\d+ (?:\{main\}|.+\(\d+\): )")
 _PHP_HEADER: Final = re.compile(r"(?:.*?Uncaught |Next )?(.*) in (\S+):(\d+)$")
 _PHP_FRAME: Final = re.compile(
@@ -100,7 +101,7 @@ def parse_stack_trace(text: str) -> list[Thrown]:
     formats: tuple[tuple[re.Pattern[str], Callable[[list[str]], list[Thrown]]], ...] = (
         (_AT_LINE, _at_lines),
         (_PYTHON_LINE, _python),
-        (_GO_LOCATION, _go),
+        (GO_LOCATION, _go),
         (_PHP_LINE, _php),
         (_RUBY_FRAME, _ruby),
         (_ELIXIR_FRAME, _elixir),
@@ -115,6 +116,23 @@ def parse_stack_trace(text: str) -> list[Thrown]:
             if pattern.match(line):
                 return parse(lines)
     return _browser(lines)
+
+
+def frame_in(line: str) -> Frame | None:
+    """Return the frame that starts in a line of any format but Go's, which takes two lines."""
+    line = _in_english(line.rstrip())
+    if match := PYTHON_LOCATION.match(line) or _PHP_FRAME.match(line):
+        return Frame(match[1] or "", "")
+    if _AT_LINE.match(line):
+        # V8 prints no location for its built-in functions.
+        return _at_frame(line) or Frame("<native>", "")
+    # The first frame of Ruby has the message, and no "from".
+    if (match := _RUBY_FRAME.match(line)) and match[1]:
+        return Frame(match[2], match[4])
+    for thrown in (*_browser([line]), *_elixir([line])):
+        if thrown.frames:
+            return thrown.frames[0]
+    return None
 
 
 def _in_english(line: str) -> str:
@@ -254,7 +272,7 @@ def _go(lines: list[str]) -> list[Thrown]:
     for previous, line in pairwise(["", *lines]):
         if thrown.frames and line.startswith(("goroutine ", "created by ")):
             break
-        if match := _GO_LOCATION.match(line):
+        if match := GO_LOCATION.match(line):
             function = re.sub(r"\([^()]*\)$", "", previous.strip())
             if function in ("panic", "runtime.gopanic"):
                 # The frames so far are those that recovered from it.

@@ -6,7 +6,6 @@ import test from "node:test";
 
 import { duration, parseTraceId } from "./static/base/format.js";
 import { readableName } from "./static/base/readable_names.js";
-import { stackParts } from "./static/base/stack_frames.js";
 import { listed, readListing } from "./static/errors/listing.js";
 import { OUTSIDE_REQUESTS } from "./static/findings/findings.js";
 import {
@@ -87,15 +86,6 @@ test("names are shown as on the server", () => {
 
 test("a trace id may start with 0x, as on the server", () => {
   assert.equal(parseTraceId("0xAB12").traceId, "ab12");
-});
-
-test("the frames that identify an error are shown as application frames", () => {
-  for (const { text, isApplication } of RULES.frames) {
-    const kinds = stackParts(text)
-      .map(({ kind }) => kind)
-      .filter((kind) => kind !== "message");
-    assert.deepEqual(kinds, [isApplication ? "application" : "library"], text);
-  }
 });
 
 test("error groups are filtered and sorted as on the server", () => {

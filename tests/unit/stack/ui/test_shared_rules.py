@@ -20,7 +20,6 @@ from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS
 from zerostate.stack.traceql.syntax import Field, SpansetExpression
 from zerostate.stack.traceql.tokens import tokens
 from zerostate.stack.ui.routes import _VIEWS
-from zerostate.trace_analysis.error_groups.fingerprint import root_cause
 from zerostate.trace_analysis.labels.readable_names import readable_name
 from zerostate.trace_analysis.reading.requests import OUTSIDE_REQUESTS
 from zerostate.units import format_duration
@@ -68,11 +67,6 @@ def test_traceql_tokens(row):
     *found, _end = tokens(" /* a */ ".join(row["texts"]) + " // b")
 
     assert [(t.kind, t.text) for t in found] == [(row["kind"], t) for t in row["texts"]]
-
-
-@pytest.mark.parametrize("case", RULES["frames"])
-def test_application_frames(case):
-    assert bool(root_cause("E", "", case["text"]).frames) == case["isApplication"]
 
 
 @pytest.mark.parametrize("case", RULES["errorListings"], ids=lambda case: case["query"])

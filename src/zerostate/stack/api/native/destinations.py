@@ -22,6 +22,7 @@ from zerostate.stack.api.native.destination_schemas import (
     RemovedDestination,
     TestedDestination,
 )
+from zerostate.stack.api.params import read_body
 from zerostate.stack.api.responses import json_response, v3_errors
 
 _MAX_BODY_BYTES: Final = 8 * MAX_ADDRESS_CHARS
@@ -138,13 +139,7 @@ def audit_destination(request: Request, action: str, destination: Destination) -
 
 
 async def _read_destination(request: Request) -> Destination:
-    body = bytearray()
-    async for part in request.stream():
-        body += part
-        if len(body) > _MAX_BODY_BYTES:
-            raise InvalidQueryError(
-                f"the body exceeds the limit of {_MAX_BODY_BYTES:,} bytes"
-            )
+    body = await read_body(request, _MAX_BODY_BYTES)
     try:
         pasted = msgspec.json.decode(body, type=_Pasted)
     except (msgspec.DecodeError, UnicodeError, RecursionError):

@@ -1,13 +1,14 @@
 // @ts-check
 // Stack traces with short paths, emphasised application frames and collapsed library frames.
 
-/** @import { StackPart } from "./stack_frames.js" */
+/** @import { StackPart, StackParts } from "../../responses.js" */
+import { postJson } from "./api.js";
 import { copyButton, h } from "./dom.js";
 import { escapeValue, plural } from "./format.js";
-import { stackParts } from "./stack_frames.js";
+import { MAX_STACK_TRACE_CHARS } from "./server_constants.js";
 
-/** A longer stack trace is shown unformatted, as one text node. */
-const MAX_FORMATTED_CHARS = 200_000;
+/** After this time without its frames, a stack trace is shown unformatted. */
+const TIMEOUT_MS = 3_000;
 
 /**
  * Render a stack trace in the full width of its parent.
@@ -15,11 +16,18 @@ const MAX_FORMATTED_CHARS = 200_000;
  * @param {string} text Untrusted text.
  */
 export function stackTrace(text) {
-  const parts = text.length > MAX_FORMATTED_CHARS ? [] : stackParts(text);
-  const original = h("pre", { tabindex: 0 }, escapeValue(text));
-  const tools = h("div", { class: "stack-tools" }, h("b", {}, "Stack trace"));
-  const element = h("div", { class: "stack-trace", "data-testid": "stack-trace" }, tools, original);
-  if (parts.some(({ kind }) => kind !== "message")) {
+  const original = h("pre", { tabindex: 0, hidden: true }, escapeValue(text));
+  const copy = copyButton(text, "stack trace");
+  const element = h(
+    "div",
+    { class: "stack-trace", "data-testid": "stack-trace", "aria-busy": "true" },
+    h("div", { class: "stack-tools" }, h("b", {}, "Stack trace"), copy),
+    original,
+  );
+  void getParts(text).then((parts) => {
+    element.removeAttribute("aria-busy");
+    original.hidden = parts.some(({ kind }) => kind !== "message");
+    if (!original.hidden) return;
     const frames = h("div", { class: "stack-frames", tabindex: 0 }, ...collapsed(parts));
     const toggle = h(
       "button",
@@ -30,12 +38,22 @@ export function stackTrace(text) {
       [frames.hidden, original.hidden] = [original.hidden, frames.hidden];
       toggle.setAttribute("aria-pressed", String(frames.hidden));
     });
-    original.hidden = true;
-    tools.append(toggle);
+    copy.before(toggle);
     element.append(frames);
-  }
-  tools.append(copyButton(text, "stack trace"));
+  });
   return element;
+}
+
+/**
+ * @param {string} text
+ * @returns {Promise<StackPart[]>} None if the request fails, because the original text has everything.
+ */
+async function getParts(text) {
+  if (text.length > MAX_STACK_TRACE_CHARS) return [];
+  return postJson("/api/zs/stack-parts", AbortSignal.timeout(TIMEOUT_MS), { text }).then(
+    (/** @type {StackParts} */ { parts }) => parts,
+    () => [],
+  );
 }
 
 /**
