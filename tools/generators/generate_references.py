@@ -35,9 +35,13 @@ from python_reference import (
 )
 from response_types import declarations
 
+from zerostate.stack.api.native.error_groups import STATUS_FILTERS
 from zerostate.stack.api.native.stack_parts import MAX_STACK_TRACE_CHARS
 from zerostate.telemetry.settings.known_variables import KNOWN_VARIABLES
 from zerostate.trace_analysis.labels import readable_names
+from zerostate.trace_analysis.reading.example_data import EXAMPLE_ENVIRONMENT
+from zerostate.trace_analysis.reading.requests import OUTSIDE_REQUESTS
+from zerostate.trace_analysis.timing.profiles import PROFILE_EVENT
 
 DOCS = ROOT / "docs"
 UI = ROOT / "src" / "zerostate" / "stack" / "ui"
@@ -48,8 +52,12 @@ SOURCE = yaml.safe_load(Path(__file__).with_name("references.yaml").read_text())
 def server_constants() -> str:
     """Return the constants that the web UI shares with Python as a JavaScript module."""
     constants = {
+        "EXAMPLE_ENVIRONMENT": EXAMPLE_ENVIRONMENT,
         "MAX_NAME_CHARS": readable_names.MAX_CHARS,
         "MAX_STACK_TRACE_CHARS": MAX_STACK_TRACE_CHARS,
+        "OUTSIDE_REQUESTS": OUTSIDE_REQUESTS,
+        "PROFILE_EVENT": PROFILE_EVENT,
+        "STATUS_FILTERS": STATUS_FILTERS,
     }
     lines = [
         "// @ts-check",

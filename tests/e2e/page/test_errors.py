@@ -88,6 +88,12 @@ def test_list_is_filtered_and_sorted_through_the_url(page, failing):
     page.reload()
     expect(groups).to_contain_text(["in java"])
     expect(page.get_by_label("Order")).to_have_value("first-seen")
+    page.get_by_label("Filter error groups").fill("no such words")
+    expect(page.get_by_text("No matching error groups")).to_be_visible()
+    page.reload()
+    expect(page.get_by_text("No matching error groups")).to_be_visible()
+    page.get_by_label("Filter error groups").fill("")
+    expect(groups.first).to_contain_text("OSError")
 
 
 def test_resolved_group_is_hidden_until_it_regresses(page, failing):

@@ -171,6 +171,8 @@ def test_list_is_filtered_and_sorted_and_names_endpoints(with_stack):
         await stack.fail("OSError", route="GET /file")
         assert list(await stack.statuses(sort="count")) == ["KeyError", "OSError"]
         assert list(await stack.statuses(sort="first-seen")) == ["OSError", "KeyError"]
+        assert list(await stack.statuses(sort="last-seen")) == ["OSError", "KeyError"]
+        assert await stack.groups(words="tax.py /file") == []
         (group,) = await stack.groups(words="TAX.py /pay")
         assert [(each["name"], each["count"]) for each in group["endpoints"]] == [
             ("GET /cart/?", 2),

@@ -6,8 +6,6 @@ import test from "node:test";
 
 import { duration, parseTraceId } from "./static/base/format.js";
 import { readableName } from "./static/base/readable_names.js";
-import { listed, readListing } from "./static/errors/listing.js";
-import { OUTSIDE_REQUESTS } from "./static/findings/findings.js";
 import {
   ENUM_VALUES,
   INTRINSICS,
@@ -88,33 +86,8 @@ test("a trace id may start with 0x, as on the server", () => {
   assert.equal(parseTraceId("0xAB12").traceId, "ab12");
 });
 
-test("error groups are filtered and sorted as on the server", () => {
-  for (const { query, ids } of RULES.errorListings) {
-    assert.deepEqual(
-      listed(RULES.errorGroups, readListing(new URLSearchParams(query))).map(({ id }) => id),
-      ids,
-      query,
-    );
-  }
-});
-
-test("the router has the views that the server serves", () => {
-  // Importing the router would start the application.
-  const patterns = [...read("./static/app.js").matchAll(/^ {2}\[\/\^(.+?)\$\/, /gm)].map(
-    (match) => match[1],
-  );
-  assert.deepEqual(
-    patterns.map((pattern) => pattern.replace("[^/]*", "ID").replaceAll("\\/", "/")),
-    RULES.views,
-  );
-});
-
 test("durations have the format of the CLI", () => {
   for (const { ns, text } of RULES.formattedDurations) assert.equal(duration(ns), text);
-});
-
-test("background work has the operation that the API reports", () => {
-  assert.equal(OUTSIDE_REQUESTS, RULES.outsideRequests);
 });
 
 test("plain words become TraceQL", () => {

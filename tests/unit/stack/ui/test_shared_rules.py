@@ -7,21 +7,19 @@ change the file and both implementations.
 import inspect
 import json
 import re
+from importlib import resources
 from pathlib import Path
 
 import pytest
-from starlette.datastructures import QueryParams
 
 from zerostate.cli.trace.search import words_to_traceql
 from zerostate.errors import QuerySyntaxError
-from zerostate.stack.api.native import error_groups
 from zerostate.stack.traceql import parse, parser
 from zerostate.stack.traceql.fields import CONSTANTS, INTRINSICS
 from zerostate.stack.traceql.syntax import Field, SpansetExpression
 from zerostate.stack.traceql.tokens import tokens
 from zerostate.stack.ui.routes import _VIEWS
 from zerostate.trace_analysis.labels.readable_names import readable_name
-from zerostate.trace_analysis.reading.requests import OUTSIDE_REQUESTS
 from zerostate.units import format_duration
 
 RULES = json.loads(Path(__file__).with_name("shared_rules.json").read_bytes())
@@ -69,21 +67,6 @@ def test_traceql_tokens(row):
     assert [(t.kind, t.text) for t in found] == [(row["kind"], t) for t in row["texts"]]
 
 
-@pytest.mark.parametrize("case", RULES["errorListings"], ids=lambda case: case["query"])
-def test_error_group_listings(case):
-    params = QueryParams(case["query"])
-    groups = [
-        group
-        for group in RULES["errorGroups"]
-        if group["status"] in error_groups._STATUSES[params["status"]]
-        and error_groups._matches(group, params)
-    ]
-
-    groups.sort(key=error_groups._ORDERS[params.get("sort", "impact")])
-
-    assert [group["id"] for group in groups] == case["ids"]
-
-
 @pytest.mark.parametrize("case", RULES["names"])
 def test_readable_names(case):
     shown = case.get("shown", case["recorded"])
@@ -92,17 +75,18 @@ def test_readable_names(case):
     assert readable_name(shown) == shown
 
 
-def test_view_paths():
-    assert [re.sub(r"{\w+}", "ID", path) for path in _VIEWS] == RULES["views"]
+def test_router_has_the_views_that_the_server_serves():
+    router = resources.files("zerostate.stack.ui").joinpath("static/app.js").read_text()
+    patterns = re.findall(r"^  \[/\^(.+?)\$/, ", router, re.MULTILINE)
+
+    assert patterns == [
+        re.sub(r"{\w+}", "[^/]*", path.replace("/", r"\/")) for path in _VIEWS
+    ]
 
 
 @pytest.mark.parametrize("row", RULES["formattedDurations"])
 def test_format_of_durations(row):
     assert format_duration(row["ns"]) == row["text"]
-
-
-def test_operation_of_background_work():
-    assert RULES["outsideRequests"] == OUTSIDE_REQUESTS
 
 
 def test_plain_words_become_traceql():

@@ -19,7 +19,7 @@ from zerostate.stack.error_groups.schemas import ErrorGroup, ErrorGroupState
 from zerostate.stack.error_groups.triage import STATES, ErrorTriage, find_group
 from zerostate.stack.store import Reader
 
-_STATUSES: Final[Mapping[str, tuple[str, ...]]] = {
+STATUS_FILTERS: Final[Mapping[str, tuple[str, ...]]] = {
     "all": (*STATES, "regressed"),
     "unresolved": ("open", "regressed"),
     **{name: (name,) for name in ("regressed", "resolved", "ignored")},
@@ -54,7 +54,7 @@ class ErrorGroupsApi:
 
     async def _errors(self, request: Request) -> Response:
         params = request.query_params
-        statuses = _STATUSES[_choice(params, "status", _STATUSES, "all")]
+        statuses = STATUS_FILTERS[_choice(params, "status", STATUS_FILTERS, "all")]
         order = _ORDERS[_choice(params, "sort", _ORDERS, "impact")]
         window = await parse_window(params, self._reader, self._clock.wall_ns())
         grouping = await self._triage.groups(window, waits=waits(request))

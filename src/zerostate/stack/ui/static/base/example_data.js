@@ -2,9 +2,7 @@
 // The label of the recording that `zerostate trace import --example` loads.
 
 import { h } from "./dom.js";
-
-/** As in `trace_analysis/reading/example_data.py`. */
-const EXAMPLE_ENVIRONMENT = "zerostate-example";
+import { EXAMPLE_ENVIRONMENT } from "./server_constants.js";
 
 /**
  * Render the label if something occurs only in the example.

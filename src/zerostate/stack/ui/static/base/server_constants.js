@@ -1,8 +1,12 @@
 // @ts-check
 // Generated from the Python source by `make docs`; do not edit.
 
+export const EXAMPLE_ENVIRONMENT = "zerostate-example";
 export const MAX_NAME_CHARS = 20000;
 export const MAX_STACK_TRACE_CHARS = 200000;
+export const OUTSIDE_REQUESTS = "(outside any request)";
+export const PROFILE_EVENT = "zerostate.profile";
+export const STATUS_FILTERS = {"all": ["open", "resolved", "ignored", "regressed"], "unresolved": ["open", "regressed"], "regressed": ["regressed"], "resolved": ["resolved"], "ignored": ["ignored"]};
 
 export const NAME_RULES = [
   { condition: new RegExp("^(?=(?:(?:GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS) )?\\S{1,400}$)(?:.*\\(\\?P?<\\w|(?=(?:GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS) |.*/)(?:(?:\\S+ )?\\^|.*\\$$)|(?:GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS) (?:[\\w-]+/)*(?:<|[\\w-]+/$))", "is"), substitutions: [

@@ -9,7 +9,7 @@ import { h, notice, untrustedName, untrustedText } from "../base/dom.js";
 import { exampleMark } from "../base/example_data.js";
 import { ago, dateTime, number } from "../base/format.js";
 import { contentUpdate, liveControl } from "../base/live.js";
-import { asyncSection, setTitle } from "../base/page.js";
+import { asyncSection, errorNotice, setTitle } from "../base/page.js";
 import { withPrefix } from "../base/prefix.js";
 import { rangePicker } from "../base/timerange.js";
 import { getAnalysis } from "../findings/refine.js";
@@ -27,7 +27,10 @@ import {
   usersMark,
 } from "./groups.js";
 import { missingGroup } from "./history.js";
-import { FILTERS, listed, ORDERS, readListing } from "./listing.js";
+import { isInTab, ORDERS, readListing, TABS } from "./listing.js";
+
+/** The pause in typing after which the groups are requested. */
+const TYPING_PAUSE_MS = 250;
 
 const currentListing = () => readListing(new URL(location.href).searchParams);
 
@@ -65,7 +68,11 @@ export function show(page) {
   const list = h("div");
   const drawList = () => {
     const listing = currentListing();
-    const entries = listed(shown, listing).map((group) =>
+    // A linked group is listed whatever its status.
+    const listed = shown.filter(
+      (group) => group.id === listing.group || isInTab(group, listing.status),
+    );
+    const entries = listed.map((group) =>
       entry(page, range, group, group.id === listing.group, () => tools.update(shown)),
     );
     list.replaceChildren(
@@ -79,7 +86,7 @@ export function show(page) {
     );
     tools.update(shown);
   };
-  const tools = toolbar(drawList);
+  const tools = toolbar(drawList, () => void refilter());
   /** @param {ErrorGroups} result */
   const draw = (result) => {
     shown = result.groups;
@@ -92,7 +99,7 @@ export function show(page) {
     if (linked && !shown.some(({ id }) => id === linked))
       return [missingGroup(page, range, linked), ...(shown.length ? [list] : [])];
     if (!shown.length && result.lagging) return incompleteNotice(result);
-    if (!shown.length)
+    if (!shown.length && !currentListing().words)
       return [emptyRangeNotice("No error groups in this time range"), ...incompleteNotice(result)];
     const isEstimated = shown.some(({ precision }) => precision === "estimated");
     const hint = h(
@@ -103,17 +110,35 @@ export function show(page) {
     );
     return [list, hint, ...incompleteNotice(result)];
   };
-  const content = asyncSection(page, getAnalysis("errors", range, page.signal, service), draw);
+  /** Aborted when the words or the order change, because earlier responses no longer apply. */
+  let filtering = new AbortController();
+  /** @type {(times: TimeRange, signal: AbortSignal) => Promise<ErrorGroups>} */
+  const load = (times, signal) => {
+    const { words, sort } = currentListing();
+    return getAnalysis("errors", times, signal, { service, words, sort });
+  };
+  const content = asyncSection(page, load(range, page.signal), draw);
+  const refilter = async () => {
+    filtering.abort();
+    filtering = new AbortController();
+    const signal = AbortSignal.any([page.signal, filtering.signal]);
+    try {
+      content.replaceChildren(...draw(await load(range, signal)));
+    } catch (error) {
+      if (!signal.aborted) content.replaceChildren(errorNotice(error, page));
+    }
+  };
   /** @param {Page} refreshing */
   const reload = async (refreshing) => {
-    const current = readView(page.url.searchParams);
-    const result = await getAnalysis("errors", current, refreshing.signal, service);
+    const [current, { signal }] = [readView(page.url.searchParams), filtering];
+    const result = await load(current, refreshing.signal);
     const hasChanged =
       summarise(result.groups) !== summarise(shown) || result.lagging !== isLagging;
-    return contentUpdate(content, hasChanged, () => {
+    const update = contentUpdate(content, hasChanged, () => {
       range = current;
       return draw(result);
     });
+    return (/** @type {boolean} */ isForced) => signal.aborted || update(isForced);
   };
   page.view.replaceChildren(
     h(
@@ -132,17 +157,23 @@ export function show(page) {
 /**
  * Render the status tabs, the text filter and the order. They are kept in the URL.
  *
- * @param {() => void} onChange
+ * @param {() => void} onTab
+ * @param {() => void} onFilter Called when the words or the order have changed.
  */
-function toolbar(onChange) {
-  /** @param {Record<string, string>} params */
-  const change = (params) => {
+function toolbar(onTab, onFilter) {
+  /** @type {(params: Record<string, string>, onChange: () => void) => void} */
+  const change = (params, onChange) => {
     setParams({ ...params, group: "" });
     onChange();
   };
+  let typing = 0;
+  const afterTyping = () => {
+    clearTimeout(typing);
+    typing = setTimeout(onFilter, TYPING_PAUSE_MS);
+  };
   const { sort, words } = currentListing();
-  const tabs = Object.entries(FILTERS).map(([status, { label }]) =>
-    h("button", { type: "button", onclick: () => change({ status }) }, label, h("small")),
+  const tabs = Object.entries(TABS).map(([status, label]) =>
+    h("button", { type: "button", onclick: () => change({ status }, onTab) }, label, h("small")),
   );
   const input = h("input", {
     type: "search",
@@ -150,14 +181,14 @@ function toolbar(onChange) {
     placeholder: "Filter groups",
     title: "Words in the type, message, frames or endpoints",
     "aria-label": "Filter error groups",
-    oninput: () => change({ words: input.value }),
+    oninput: () => change({ words: input.value }, afterTyping),
   });
-  const options = Object.entries(ORDERS).map(([value, { label }]) =>
+  const options = Object.entries(ORDERS).map(([value, label]) =>
     h("option", { value, selected: value === sort }, label),
   );
   const select = h(
     "select",
-    { "aria-label": "Order", onchange: () => change({ sort: select.value }) },
+    { "aria-label": "Order", onchange: () => change({ sort: select.value }, onFilter) },
     ...options,
   );
   const element = h(
@@ -170,11 +201,12 @@ function toolbar(onChange) {
   /** @param {ErrorGroup[]} groups */
   const update = (groups) => {
     const listing = currentListing();
-    element.hidden = !groups.length;
-    Object.keys(FILTERS).forEach((status, index) => {
+    // The filter must not disappear while it is being edited.
+    element.hidden &&= !groups.length && !listing.words;
+    Object.keys(TABS).forEach((status, index) => {
       tabs[index].setAttribute("aria-pressed", String(status === listing.status));
       tabs[index].lastElementChild?.replaceChildren(
-        ` ${number(listed(groups, { ...listing, status, group: "" }).length)}`,
+        ` ${number(groups.filter((group) => isInTab(group, status)).length)}`,
       );
     });
   };

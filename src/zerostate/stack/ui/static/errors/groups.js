@@ -9,7 +9,7 @@ import { ago, number, plural } from "../base/format.js";
 import { buildUrl } from "../base/timerange.js";
 import { isSymptom } from "../incidents/model.js";
 import { viewParams } from "../services/urls.js";
-import { FILTERS } from "./listing.js";
+import { isInTab } from "./listing.js";
 
 const MAX_LISTED = 5;
 export const PREFIXES = { exact: "", estimated: "≈ ", lower_bound: "≥ " };
@@ -102,9 +102,7 @@ export function incompleteNotice({ complete, lagging, analysedTraces }) {
 export function drawErrorSummary(result, range, service, maxListed = MAX_LISTED) {
   if (result.lagging && !result.groups.length) return incompleteNotice(result);
   const params = { service, ...viewParams(range) };
-  const groups = result.groups.filter(({ status = "open" }) =>
-    FILTERS.unresolved.statuses.includes(status),
-  );
+  const groups = result.groups.filter((group) => isInTab(group, "unresolved"));
   if (!groups.length)
     return [
       h(

@@ -7,12 +7,10 @@
 import { getJson } from "../base/api.js";
 import { afterPaint, h, untrustedName, untrustedText } from "../base/dom.js";
 import { dateMinute, duration, escapeName, number, plural } from "../base/format.js";
+import { OUTSIDE_REQUESTS } from "../base/server_constants.js";
 import { buildUrl } from "../base/timerange.js";
 import { PREFIXES } from "../errors/groups.js";
 import { getAnalysis, refinedSection } from "./refine.js";
-
-/** The operation that the API reports for background work. */
-export const OUTSIDE_REQUESTS = "(outside any request)";
 
 const MAX_RANKED = 6;
 
@@ -47,7 +45,7 @@ export function rankedFindings(page, range, service) {
     ];
   };
   const load = (/** @type {boolean} */ allowsPreview) =>
-    getAnalysis("findings", range, page.signal, service, allowsPreview);
+    getAnalysis("findings", range, page.signal, { service, preview: allowsPreview ? "true" : "" });
   const first = load(!page.pending);
   const result = first.then((body) => (body.preview ? load(false) : body));
   return {

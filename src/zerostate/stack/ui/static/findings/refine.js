@@ -54,24 +54,16 @@ export function refinedSection(page, load, draw) {
  * @param {"errors" | "findings"} analysis
  * @param {TimeRange} range
  * @param {AbortSignal} signal
- * @param {string} [service]
- * @param {boolean} [allowsPreview]
+ * @param {{service?: string, preview?: string, words?: string, sort?: string}} [filters]
  * @returns {Promise<any>}
  */
-export function getAnalysis(
-  analysis,
-  { startMs, endMs, environment },
-  signal,
-  service,
-  allowsPreview = false,
-) {
+export function getAnalysis(analysis, { startMs, endMs, environment }, signal, filters) {
   const params = {
     start: Math.floor(startMs) * 1000,
     end: Math.ceil(endMs) * 1000,
     environment,
-    service,
     incidents: analysis === "findings" ? "true" : "",
-    preview: allowsPreview ? "true" : "",
+    ...filters,
   };
   return getJson(buildUrl(`/api/zs/${analysis}`, params), signal);
 }

@@ -10,7 +10,6 @@ import { h } from "../base/dom.js";
 import { escapeName, number, plural } from "../base/format.js";
 import { displayValue } from "../base/otlp.js";
 import { buildUrl } from "../base/timerange.js";
-import { listed } from "../errors/listing.js";
 import { getAnalysis } from "../findings/refine.js";
 import { NO_FILTERS, apiParams, logsUrl } from "../logs/params.js";
 import { viewParams } from "../services/urls.js";
@@ -100,13 +99,13 @@ async function failedTraces(search, signal) {
  * @returns {Promise<Lead>}
  */
 async function errorGroups({ range }, terms, signal) {
+  const words = terms.join(" ");
   /** @type {ErrorGroups} */
-  const { groups, complete } = await getAnalysis("errors", range, signal);
-  const listing = { status: "all", words: terms.join(" ") };
-  const count = listed(groups, { ...listing, sort: "impact", group: "" }).length;
+  const { groups, complete } = await getAnalysis("errors", range, signal, { words });
+  const count = groups.length;
   if (!count) return null;
   const label = await counted(Promise.resolve({ count, hasMore: !complete }), "error group");
-  return [label, buildUrl("/errors", { ...listing, ...viewParams(range) })];
+  return [label, buildUrl("/errors", { status: "all", words, ...viewParams(range) })];
 }
 
 /**

@@ -331,8 +331,10 @@ function problems(page, { service }, range, found, findings) {
     { href: buildUrl("/errors", { service, ...viewParams(range) }), "data-nav": true },
     "View all",
   );
-  const errors = asyncSection(page, getAnalysis("errors", range, page.signal, service), (result) =>
-    drawErrorSummary(result, range, service, MAX_ERROR_GROUPS),
+  const errors = asyncSection(
+    page,
+    getAnalysis("errors", range, page.signal, { service }),
+    (result) => drawErrorSummary(result, range, service, MAX_ERROR_GROUPS),
   );
   /** @param {Incidents} result */
   const draw = ({ incidents, holds = [], state, notice: text }) => [

@@ -5,8 +5,8 @@
 /** @import { Span, Trace } from "./model.js" */
 import { getJson } from "../base/api.js";
 import { kindName, nanos } from "../base/otlp.js";
+import { PROFILE_EVENT } from "../base/server_constants.js";
 import { idsOf, rawStartNs } from "./model.js";
-import { PROFILE_EVENT } from "./profile.js";
 
 /**
  * @typedef {NonNullable<Outline["states"]>[string]} SpanState An ended span has not been exported yet.

@@ -8,13 +8,14 @@
 import { copyButton, h, untrustedName, untrustedText } from "../base/dom.js";
 import { dateTime, duration, percent, plural, shortId, signedDuration } from "../base/format.js";
 import { attribute, displayValue, nanos } from "../base/otlp.js";
+import { PROFILE_EVENT } from "../base/server_constants.js";
 import { stackTrace } from "../base/stack_trace.js";
 import { MAX_ITEMS, attributeTable, batchedList, longText, section } from "../base/values.js";
 import { logList } from "../logs/rows.js";
 import { messageSection } from "./conversation.js";
 import { queueWaitNs, rawStartNs } from "./model.js";
 import { lengthNs } from "./critical_path.js";
-import { PROFILE_EVENT, profileSection } from "./profile.js";
+import { profileSection } from "./profile.js";
 import { elapsedText } from "./span_row.js";
 
 /** The attribute in which the query API reports warnings about a span. */

@@ -5,8 +5,6 @@
 import { h, untrustedText } from "../base/dom.js";
 import { duration, escapeName, percent, plural } from "../base/format.js";
 
-export const PROFILE_EVENT = "zerostate.profile";
-
 const MAX_LINES = 5;
 
 /** Narrower frames are not drawn until zoomed in. */
