@@ -6,6 +6,7 @@ from zerostate.stack.comparison.evidence import reason_json
 from zerostate.stack.comparison.schemas import ExampleSpan
 from zerostate.stack.incidents import schemas
 from zerostate.stack.selection.incident_queries import affected_traces
+from zerostate.stack.selection.request_queries import Scope
 from zerostate.trace_analysis.incidents.detector.records import Change, Hold, Status
 from zerostate.trace_analysis.incidents.episodes.charts import Chart
 from zerostate.trace_analysis.incidents.episodes.episode import Example
@@ -42,6 +43,7 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
     effect = Effect.FAILING if main.effect in _KINDS_OF_FAILURE else main.effect
     healthy = main.healthy_example
     requests, failed = (0, 0) if main.effect is Effect.LOGGING else incident.requests
+    spans = Scope.of_service(chart.series.service, main.environment)
     body: schemas.Incident = {
         "id": incident.id,
         "title": title_of(incident, status),
@@ -78,6 +80,7 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
             "signal": chart.series.signal.value,
             "resource": chart.series.subsystem,
             "service": chart.series.service,
+            "serviceCondition": spans.condition,
             "operation": chart.series.operation,
             "unit": _UNITS[chart.effect],
             "startTimeUnixNano": nanos(chart.start_s),

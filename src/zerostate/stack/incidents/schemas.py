@@ -32,6 +32,7 @@ class SignalSeries(TypedDict):
     signal: str
     resource: str
     service: str
+    serviceCondition: str
     operation: str
     unit: str
     startTimeUnixNano: str

@@ -1654,6 +1654,7 @@ export interface SignalSeries {
   signal: string;
   resource: string;
   service: string;
+  serviceCondition: string;
   operation: string;
   unit: string;
   startTimeUnixNano: string;

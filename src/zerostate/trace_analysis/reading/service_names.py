@@ -60,7 +60,7 @@ def service_condition(name: str, namespace: str | None) -> str:
 
 
 def spelling_condition(spelling: str) -> str:
-    """Return the TraceQL condition for a plain or qualified name, like the UI's ``ofService``."""
+    """Return the TraceQL condition for a plain or qualified name."""
     choices = [service_condition(spelling, None)]
     # Either part may contain slashes too, so each one is a possible separator.
     choices += (

@@ -14,29 +14,6 @@ export function quoted(text) {
 }
 
 /**
- * Build the condition for the spans of a service.
- *
- * @param {string} service As the metrics API names it: `namespace/name` where names collide.
- * @param {string} [environment]
- */
-export function ofService(service, environment) {
-  const named = (/** @type {string} */ name) => `resource.service.name = ${quoted(name)}`;
-  const inNamespace = (/** @type {string} */ name) =>
-    name
-      ? `resource.service.namespace = ${quoted(name)}`
-      : '(resource.service.namespace = "" || resource.service.namespace = nil)';
-  // Either part may itself contain slashes.
-  const qualified = [...service.matchAll(/\//g)].map(
-    ({ index = 0 }) =>
-      `${inNamespace(service.slice(0, index))} && ${named(service.slice(index + 1))}`,
-  );
-  const condition = qualified.length
-    ? `(${[...qualified, named(service)].join(" || ")})`
-    : named(service);
-  return environment ? `${condition} && ${ofEnvironment(environment)}` : condition;
-}
-
-/**
  * Build the condition for the spans of an environment; empty for all environments.
  *
  * @param {string} [environment]

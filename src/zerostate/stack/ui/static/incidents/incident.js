@@ -15,7 +15,7 @@ import { cardUpdate, liveControl } from "../base/live.js";
 import { asyncSection, setTitle } from "../base/page.js";
 import { readableName } from "../base/readable_names.js";
 import { PREFIX, routePath } from "../base/prefix.js";
-import { ofService, tracesWith } from "../base/queries.js";
+import { tracesWith } from "../base/queries.js";
 import { buildUrl } from "../base/timerange.js";
 import { link } from "../home/lists.js";
 import { deploymentCommits } from "../services/deployments.js";
@@ -303,12 +303,7 @@ function signalCard(page, incident) {
     periods: bandsOf(incident),
     deployments: events.then((found) => deploymentMarks(found?.deployments ?? [])),
     onSelect: (startMs, endMs) =>
-      page.navigate(
-        tracesWith(
-          { startMs, endMs, lookback: "" },
-          ofService(series.service, incident.environment),
-        ),
-      ),
+      page.navigate(tracesWith({ startMs, endMs, lookback: "" }, series.serviceCondition)),
   });
   return h("section", { class: "card" }, chart, deploymentCommits(events));
 }
