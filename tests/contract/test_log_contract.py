@@ -60,6 +60,7 @@ def test_find_filters_by_each_condition(with_store):
         ({"severity_min": 13, "service": "shop", "words": ("pay",)}, ["cannot pay"]),
         ({"service": "bank"}, ["elsewhere"]),
         ({"service": "none"}, []),
+        ({"lacks_namespace": True, "start_ns": 4}, ["nothing"]),
         ({"trace_id": TRACE, "oldest_first": True}, ["Paid 5.00 (EUR)", "cannot pay"]),
         ({"trace_id": TRACE, "span_id": SPAN}, ["Paid 5.00 (EUR)"]),
         ({"tags": (TagCondition.from_text("n", "7"),)}, ["Grüße"]),
@@ -76,7 +77,7 @@ def test_find_filters_by_each_condition(with_store):
         assert before == ([], ())
         for body in (
             log_request(*records),
-            log_request(text_record("elsewhere", 9), service="bank"),
+            log_request(text_record("elsewhere", 9), service="bank", namespace="eu"),
         ):
             # The second write simulates a retry after a lost response.
             first, retry = [await store.log_writer.write_protobuf(body) for _ in "12"]

@@ -16,6 +16,7 @@ def text_record(text: str, time_ns: int = 1, **fields) -> LogRecord:
 def log_request(
     *records: LogRecord,
     service: str = "shop",
+    namespace: str | None = None,
     scope: str = "",
     resource: dict[str, int] | None = None,
 ) -> bytes:
@@ -23,6 +24,9 @@ def log_request(
     request = ExportLogsServiceRequest()
     group = request.resource_logs.add()
     group.resource.attributes.add(key="service.name").value.string_value = service
+    if namespace is not None:
+        value = group.resource.attributes.add(key="service.namespace").value
+        value.string_value = namespace
     for key, number in (resource or {}).items():
         group.resource.attributes.add(key=key).value.int_value = number
     scope_logs = group.scope_logs.add(log_records=records)

@@ -158,26 +158,24 @@ class LogsApi:
         return query
 
     async def _in_namespace(self, query: LogQuery) -> LogQuery:
-        """Translate the service ``namespace/name``, unless that is a plain name."""
+        """Translate the service ``namespace/name`` or ``/name``, unless that is a plain name."""
         spelling = query.service or ""
         if "/" not in spelling:
             return query
         known = await self._logs.services()
         name = next((each for each in plain_names(spelling) if each in known), spelling)
-        namespace = spelling.removesuffix(name).removesuffix("/")
-        if not namespace:
+        if name == spelling:
             return query
+        namespace = spelling.removesuffix(f"/{name}")
+        if not namespace:
+            return replace(query, service=name, lacks_namespace=True)
         tag = TagCondition.from_value(NAMESPACE_KEY, namespace)
         return replace(query, service=name, tags=(*query.tags, tag))
 
     async def _services(self, _request: Request) -> Response:
         plain = set(await self._logs.services())
         traced = await service_names_around(self._reader, [self._clock.wall_ns()])
-        qualified = {
-            shown
-            for (name, namespace), shown in traced.items()
-            if namespace and name in plain
-        }
+        qualified = {shown for (name, _), shown in traced.items() if name in plain}
         return json_response(LogServices(services=sorted(plain | qualified)))
 
 

@@ -71,6 +71,7 @@ from zerostate.stack.store.writing.group_commit import GroupCommitQueue, Outcome
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.trace_analysis.reading.log_exceptions import HAS_EXCEPTION, MIN_SEVERITY
 from zerostate.trace_analysis.reading.log_fields import OBJECT_START
+from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
 from zerostate.units import NS_PER_S
 
 _COLUMNS: Final = (
@@ -341,6 +342,8 @@ def _condition(query: LogQuery, columns: frozenset[str]) -> str:
             "" if query.service == UNKNOWN_SERVICE else query.service,
         }
         terms.append(exp.column("ServiceName").isin(*sorted(names)))
+    if query.lacks_namespace:
+        terms.append(exp.Var(this=f"ResourceAttributes['{NAMESPACE_KEY}']").eq(""))
     if lowest := query.severity_min:
         terms += [
             exp.Var(this=f"({SENT_SEVERITY} >= {lowest:d} OR {LACKS_SEVERITY})"),

@@ -51,6 +51,7 @@ class LogQuery:
 
     Attributes:
         service: The service name, or None for any.
+        lacks_namespace: Require a resource without a ``service.namespace``, or with an empty one.
         severity_min: The minimum severity (see `StoredLog.reading`); 0 matches all.
         words: Substrings that the body, or else the event name, must contain,
             case-insensitive. A template also matches with its values filled in, and
@@ -80,6 +81,7 @@ class LogQuery:
     """
 
     service: str | None = None
+    lacks_namespace: bool = False
     severity_min: int = 0
     words: tuple[str, ...] = ()
     excluded_words: tuple[str, ...] = ()

@@ -75,6 +75,30 @@ def test_structured_body_has_its_message(body, message):
     assert log.get("bodyMessage") == message
 
 
+@pytest.mark.parametrize(
+    ("service", "expected"),
+    [
+        ("api", {"shop", "empty", "absent"}),
+        ("shop/api", {"shop"}),
+        ("/api", {"empty", "absent"}),
+    ],
+)
+def test_service_selects_the_records_of_its_namespace(service, expected):
+    store = open_store()
+    for text, namespace in (("shop", "shop"), ("empty", ""), ("absent", None)):
+        body = log_request(
+            text_record(text, NOW_NS), service="api", namespace=namespace
+        )
+        asyncio.run(store.logs.write_protobuf(body))
+    routes = LogsApi(store.logs, store.reader, FakeClock(wall_ns=NOW_NS)).routes()
+
+    response = AppClient(Starlette(routes=routes)).get(
+        f"/api/zs/logs?service={service}"
+    )
+
+    assert set(bodies(response)) == expected
+
+
 def test_pagination_returns_every_record_once(client):
     collected, token = [], ""
     while token is not None:

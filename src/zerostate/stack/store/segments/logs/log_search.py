@@ -15,7 +15,7 @@ from sqlglot import exp, parse_one, select
 from zerostate.errors import QueryDeadlineError
 from zerostate.stack.patterns import escape
 from zerostate.stack.store.aggregates.exception_shapes import EXCEPTION_KEYS
-from zerostate.stack.store.model.json_text import member_text
+from zerostate.stack.store.model.json_text import key_text, member_text
 from zerostate.stack.store.model.log_patterns import encoded_word_pattern, url_marks
 from zerostate.stack.store.model.log_templates import (
     MAX_TEMPLATE_CHARS,
@@ -56,6 +56,7 @@ from zerostate.stack.store.segments.read.text_search import (
 from zerostate.stack.traceql.tags import TagCondition
 from zerostate.trace_analysis.reading.log_exceptions import HAS_EXCEPTION, MIN_SEVERITY
 from zerostate.trace_analysis.reading.log_fields import OBJECT_START
+from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
 
 _GROWTH: Final = 4
 """Factor by which each batch of segments is larger than the previous one."""
@@ -193,7 +194,7 @@ class LogConditions:
                 terms.append(exp.paren(column).eq(raw))
         if query.logger:
             terms.append(_has_logger(query.logger))
-        terms += map(_resource_has, self._resource_texts)
+        terms += self._resource_terms()
         if query.has_exception:
             terms.append(_has_exception(segments))
         if kind := query.exception_type:
@@ -213,6 +214,11 @@ class LogConditions:
             exp.or_(*(t.condition(segments) for t in each)) for each in self._filters
         )
         return exp.and_(*terms)
+
+    def _resource_terms(self) -> Iterator[exp.Expr]:
+        yield from map(_resource_has, self._resource_texts)
+        if self._query.lacks_namespace:
+            yield _lacks_namespace()
 
     def _has_word(self, segments: Sequence[Segment], word: str) -> exp.Expr:
         in_message = _mentions(segments, word)
@@ -243,6 +249,12 @@ def _resource_has(member: str) -> exp.Expr:
     # Without its delimiter, the process id 1 would also match 12.
     texts = (exp.convert(member + delimiter) for delimiter in ",}")
     return exp.or_(*(call("contains", exp.column("resource"), text) for text in texts))
+
+
+def _lacks_namespace() -> exp.Expr:
+    key = exp.convert(f"{key_text(NAMESPACE_KEY)}:")
+    has_key = call("contains", exp.column("resource"), key)
+    return exp.or_(exp.not_(has_key), _resource_has(member_text(NAMESPACE_KEY, "")))
 
 
 def _has_logger(name: str) -> exp.Expr:
