@@ -42,5 +42,5 @@ export function readListing(params) {
  * @param {string} tab
  */
 export function isInTab({ status = "open" }, tab) {
-  return STATUS_FILTERS[/** @type {keyof TABS} */ (tab)].includes(status);
+  return STATUS_FILTERS[/** @type {keyof typeof TABS} */ (tab)].includes(status);
 }
