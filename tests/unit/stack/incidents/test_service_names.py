@@ -46,6 +46,9 @@ def test_incident_does_not_hide_the_error_logs_of_a_namesake():
     found = spans.incidents(600, logs=[_error_logs()])
 
     assert sorted(causes(each)[0] for each in found) == ["blog/web", "shop/web"]
+    for each in found:
+        in_namespace = f'namespace = "{causes(each)[0].removesuffix("/web")}"'
+        assert in_namespace in each["series"]["serviceCondition"]
 
 
 def test_incident_from_logs_has_the_display_name_and_keeps_its_id():
