@@ -389,7 +389,7 @@ sections:
       returns: RunningList
     /api/zs/traces/{trace_id}/outline:
       returns: Outline
-      summary: The spans of a trace without attributes, as one array per field. `unshared` lists the missing parents that a peer does not share, and `unmarkedFailures` the spans that have [failed](requests.md#outcomes) without an error status.
+      summary: The spans of a trace without attributes, as one array per field. `selfNs` has the self times that are less than the `duration`, by index. `unshared` lists the missing parents that a peer does not share, and `unmarkedFailures` the spans that have [failed](requests.md#outcomes) without an error status.
     /api/zs/traces/{trace_id}/conversation:
       returns: Conversation
       summary: The GenAI `calls` of a trace, or of its span `spanId`, with the `input` and `output` messages from attributes, events and log records. It is `truncated` beyond 10,000 log records.
@@ -479,6 +479,10 @@ sections:
       summary: The first and the last occurrence and version of an error group in each of its `environments`; none if the group has expired. Unless `complete`, there may be earlier occurrences.
       query: wait
       returns: ErrorGroupHistory
+    /api/zs/stack-parts:
+      summary: Divides the stack trace in the body's `text`, of up to 200,000 characters, into lines of messages and frames. A frame's `text` has a shortened form of its `path`. Stores nothing.
+      body: [application/json]
+      returns: StackParts
     /api/zs/triage/errors/{group_id}:
       summary: Sets the status of an error group. An open group must have occurred in the time range.
       query: status! start end since environment

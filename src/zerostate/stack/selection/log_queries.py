@@ -8,14 +8,16 @@ from zerostate.trace_analysis.reading.service_names import NAMESPACE_KEY
 
 
 async def in_namespace(query: LogQuery, logs: LogReader) -> LogQuery:
-    """Translate the service ``namespace/name``, unless that is a plain name."""
+    """Translate the service ``namespace/name`` or ``/name``, unless that is a plain name."""
     spelling = query.service or ""
     if "/" not in spelling:
         return query
     known = await logs.services()
     name = next((each for each in plain_names(spelling) if each in known), spelling)
-    namespace = spelling.removesuffix(name).removesuffix("/")
-    if not namespace:
+    if name == spelling:
         return query
+    namespace = spelling.removesuffix(f"/{name}")
+    if not namespace:
+        return replace(query, service=name, lacks_namespace=True)
     tag = TagCondition.from_value(NAMESPACE_KEY, namespace)
     return replace(query, service=name, tags=(*query.tags, tag))

@@ -1119,6 +1119,7 @@ export interface Outline extends OutlineSummaries {
   /** clock skew adjustment in ns, by span index */
   clockOffset: Record<string, number>;
   clocks: SkewedClock[];
+  selfNs: Record<string, number>;
   /** `service.name` of each service that is shown with its namespace */
   plainNames?: Record<string, string>;
   /** by span index; an `ended` span has not been exported yet */
@@ -1653,6 +1654,7 @@ export interface SignalSeries {
   signal: string;
   resource: string;
   service: string;
+  serviceCondition: string;
   operation: string;
   unit: string;
   startTimeUnixNano: string;
@@ -1707,6 +1709,16 @@ export interface SpanProfile {
 export interface Spans extends Paginated {
   result: TracesData;
   services?: string[];
+}
+
+export interface StackPart {
+  kind: "message" | "application" | "library";
+  text: string;
+  path: string;
+}
+
+export interface StackParts {
+  parts: StackPart[];
 }
 
 export interface Stage {

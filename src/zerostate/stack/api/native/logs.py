@@ -158,11 +158,7 @@ class LogsApi:
     async def _services(self, _request: Request) -> Response:
         plain = set(await self._logs.services())
         traced = await service_names_around(self._reader, [self._clock.wall_ns()])
-        qualified = {
-            shown
-            for (name, namespace), shown in traced.items()
-            if namespace and name in plain
-        }
+        qualified = {shown for (name, _), shown in traced.items() if name in plain}
         return json_response(LogServices(services=sorted(plain | qualified)))
 
 
