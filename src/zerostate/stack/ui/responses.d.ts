@@ -81,7 +81,7 @@ export interface AffectedUsers {
 export interface AlertInstance extends Labelled {
   state: "inactive" | "pending" | "firing" | "resolved";
   since: string;
-  value: number;
+  value: number | null;
   /** query for the spans that triggered the alert; empty for a rule about queues */
   traceql: string;
   silenced?: boolean;
@@ -399,6 +399,8 @@ export interface ErrorGroup {
   samples: ErrorSample[];
   /** type of the outermost exception */
   exceptionType?: string;
+  /** whether the exception is in the body of its log records, not in their attributes */
+  isInLogBody?: boolean;
   endpoints?: AffectedEndpoint[];
   users?: AffectedUsers;
   formerIds?: string[];
