@@ -64,6 +64,8 @@ def test_message_of_logfmt_is_its_field(text):
         ("  first\r\nsecond", "first"),
         ('{"msg": "cannot pay", "error": "timeout"}', "cannot pay: timeout"),
         ('{"msg": "cannot pay", "error": false}', "cannot pay"),
+        ('{"message": {"message": "cannot pay", "id": 3}}', "cannot pay"),
+        ('{"msg": {"message": "cannot pay", "id": 3}}', "cannot pay"),
         ('{"path": "/"}', '{"path": "/"}'),
         ('{"msg": " "}', '{"msg": " "}'),
         ("msg=panic\n\tat main.go:1", "panic"),

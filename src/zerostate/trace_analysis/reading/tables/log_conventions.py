@@ -165,6 +165,8 @@ MESSAGE_FIELDS: Final = (
     _at("MESSAGE"),  # journald
     _at("M", beside="L"),  # zap's development configuration
     _at("log"),  # Docker, Fluent Bit
+    _at("message", "message"),  # an object that was logged in place of a text
+    _at("msg", "message"),
 )
 
 ERROR_TYPE_FIELDS: Final = (
