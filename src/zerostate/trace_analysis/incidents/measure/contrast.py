@@ -18,7 +18,8 @@ from zerostate.trace_analysis.reading.tables.conventions import EPHEMERAL
 MIN_CAUSE_EVIDENCE: Final = 8.0
 """Naming a cause needs more evidence than listing a difference."""
 
-_MIN_CAUSE_ODDS_RATIO: Final = 6
+_LARGE_ODDS_RATIO: Final = 6
+"""A feature with these odds is typical of the selection, even if it is rare there."""
 
 _SIMILAR_EVIDENCE: Final = 0.85
 """Features with this share of another's evidence separate the sets about equally well."""
@@ -111,7 +112,7 @@ def contrast(features: Sequence[Feature[_Subject]]) -> list[Difference[_Subject]
             is_decisive = (
                 strength - chance >= MIN_CAUSE_EVIDENCE
                 and counts.hits >= MIN_AFFECTED
-                and counts.odds_ratio >= _MIN_CAUSE_ODDS_RATIO
+                and counts.odds_ratio >= _LARGE_ODDS_RATIO
             )
             score = min(surplus / highest, 1)
             difference = Difference(
@@ -134,8 +135,9 @@ def _is_material(counts: Counts) -> bool:
     if not (counts.size and counts.others):
         return False
     support = counts.hits if counts.rise > 0 else counts.other_hits
+    is_typical = counts.rise > 0 and counts.odds_ratio >= _LARGE_ODDS_RATIO
     # A single item is no pattern, however unusual it is.
-    return support > 1 and abs(counts.rise) >= MIN_SHARE
+    return support > 1 and (is_typical or abs(counts.rise) >= MIN_SHARE)
 
 
 def _within(strata: Sequence[Counts]) -> float:

@@ -64,8 +64,16 @@ def test_contrast_names_a_cause_only_with_much_evidence_and_a_large_effect(
     assert found.is_decisive is is_decisive
 
 
-def test_contrast_omits_a_significant_but_negligible_difference():
-    assert _subjects(Feature("a", Counts(4_000, 100_000, 0, 100_000))) == []
+@pytest.mark.parametrize(
+    ("counts", "expected"),
+    [
+        (Counts(54_000, 100_000, 50_000, 100_000), []),
+        (Counts(20, 1_000, 0, 1_000), ["a"]),
+    ],
+    ids=["common", "exclusive"],
+)
+def test_contrast_lists_a_small_difference_only_if_it_is_exclusive(counts, expected):
+    assert _subjects(Feature("a", counts)) == expected
 
 
 @pytest.mark.parametrize(("prior", "expected"), [(0, []), (3, ["a"])])
