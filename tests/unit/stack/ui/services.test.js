@@ -212,6 +212,7 @@ test("query builders escape span strings", () => {
     traceql: "{ }",
     start: "1970-01-01T00:00:00.000Z",
     end: "1970-01-01T00:00:01.000Z",
+    show: "spans",
   });
 });
 

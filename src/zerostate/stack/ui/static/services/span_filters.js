@@ -54,12 +54,13 @@ export function atLeast(query, percentileUs) {
 }
 
 /**
- * Return the search URL for a query and an absolute time range.
+ * Return the search URL for a query and an absolute time range. It lists spans, which is what
+ * figures count: one trace may have many.
  *
  * @param {string} traceql
  * @param {{startMs: number, endMs: number}} range
  */
 export function tracesUrl(traceql, { startMs, endMs }) {
   const [start, end] = [startMs, endMs].map((atMs) => new Date(Math.round(atMs)).toISOString());
-  return buildUrl("/search", { traceql, start, end });
+  return buildUrl("/search", { traceql, start, end, show: "spans" });
 }
