@@ -1,6 +1,7 @@
 """Browser tests of the outcomes of requests, and of the links behind their figures."""
 
 import re
+from datetime import datetime, timedelta
 from urllib.parse import parse_qs, urlsplit
 
 import httpx
@@ -75,6 +76,19 @@ def test_overview_separates_rejections_and_background_work(page, ui):
     poller = page.locator(".home-services tr", has_text="outcome-poller")
     expect(poller).to_contain_text("background")
     assert found_by(ui, poller.locator("td a").first) == {POLL}
+
+
+def test_current_figures_of_the_overview_link_to_their_own_period(page, ui):
+    page.goto(f"{ui}/?lookback=1h")
+    expect(page.get_by_text("Figures cover the last 2 to 3 minutes")).to_be_visible()
+
+    links = page.locator(".home-services td a")
+    addresses = links.evaluate_all("links => links.map((each) => each.search.slice(1))")
+
+    assert addresses
+    for params in map(parse_qs, addresses):
+        start, end = (datetime.fromisoformat(params[k][0]) for k in ("start", "end"))
+        assert timedelta(minutes=2) <= end - start <= timedelta(minutes=3)
 
 
 def test_background_work_is_not_worded_as_requests(page, ui):

@@ -10,7 +10,7 @@ import { ofEnvironment, spanFilter } from "../base/queries.js";
 import { buildUrl } from "../base/timerange.js";
 import { SEPARATE_CHECKS, requestFitted } from "../services/api.js";
 import { stepsOf } from "../services/steps.js";
-import { CURRENT_MIN, excludeFrequentQuery, groupByRoot } from "./model.js";
+import { currentPeriod, excludeFrequentQuery, groupByRoot } from "./model.js";
 
 /** Traces fetched per round to find the newest of each root operation. */
 const NEWEST_TRACES = 100;
@@ -30,7 +30,7 @@ const POINTS = 90;
 
 /**
  * Fetch service metrics, omitting the time before the oldest stored span. A range that ends now
- * also has the `current` figures, of the last `CURRENT_MIN` complete minutes and the present one.
+ * also has the `current` figures, of its `currentPeriod`.
  *
  * @param {TimeRange} range
  * @param {AbortSignal} signal
@@ -43,7 +43,7 @@ export async function getServiceMetrics(range, signal) {
     range.lookback &&
       getJson(
         buildUrl("/api/zs/services", {
-          start: (Math.floor(endMs / 60_000) - CURRENT_MIN) * 60_000_000,
+          start: currentPeriod(range).startMs * 1000,
           end: Math.ceil(endMs) * 1000,
           step: "1m",
           environment,

@@ -12,6 +12,15 @@ import { formatRatio, rejectedRatio } from "../services/format.js";
 export const CURRENT_MIN = 2;
 const CURRENT_PERIOD = `the last ${CURRENT_MIN} to ${CURRENT_MIN + 1} minutes`;
 
+/**
+ * Return the last `CURRENT_MIN` complete minutes of a range, and the present one.
+ *
+ * @param {{endMs: number}} range
+ */
+export function currentPeriod({ endMs }) {
+  return { startMs: (Math.floor(endMs / 60_000) - CURRENT_MIN) * 60_000, endMs };
+}
+
 /** A steady share of failed requests is no incident, but from this share on it is not fine, either. */
 const HIGH_ERROR_RATIO = 0.05;
 

@@ -2,30 +2,33 @@
 // Overview table of per-service rate, errors and latency, with sparklines.
 
 /** @import { ServiceRow } from "../../responses.js" */
+/** @import { Interval } from "../services/figure_links.js" */
 /** @import { ServiceMetrics } from "./api.js" */
 /** @import { RenderContext } from "./lists.js" */
 import { sparkline } from "../base/chart.js";
 import { h, untrustedText } from "../base/dom.js";
 import { plural, rate } from "../base/format.js";
-import { buildUrl, rangeParams } from "../base/timerange.js";
 import { clockTime } from "../incidents/model.js";
 import {
   ESTIMATE_HINT,
   RED_RATIO,
-  failureClass,
   formatMicros,
   formatRate,
   formatRatio,
   rejectedRatio,
 } from "../services/format.js";
 import { metricsOf } from "../services/graph.js";
-import { separateFigures, inexactNote, traceLink } from "../services/figure_links.js";
-import { atLeast } from "../services/span_filters.js";
+import {
+  figureLink,
+  inexactNote,
+  percentileLink,
+  separateFigures,
+} from "../services/figure_links.js";
 import { backgroundMark } from "../services/tables.js";
 import { fillGaps } from "../services/steps.js";
 import { serviceUrl } from "../services/urls.js";
 import { link } from "./lists.js";
-import { byUrgency, figuresOf } from "./model.js";
+import { byUrgency, currentPeriod, figuresOf } from "./model.js";
 
 /** Maximum rows; the Services view lists the rest. */
 const MAX_SERVICES = 12;
@@ -42,6 +45,7 @@ export function drawServices({ steps, services, current }, stopped, context) {
     h("th", { scope: "col" }, h("span", {}, name)),
   );
   const { rows: figures, scope } = figuresOf({ services, current });
+  const period = figures === current ? currentPeriod(context.range) : context.range;
   const shown = new Map(
     byUrgency(figures).map((service, rank) => [service.service, { service, rank }]),
   );
@@ -58,7 +62,7 @@ export function drawServices({ steps, services, current }, stopped, context) {
       row(
         service,
         shown.get(service.service)?.service,
-        { timesS, stepMin: steps.stepMin, isStopped: stopped.has(service.service) },
+        { period, timesS, stepMin: steps.stepMin, isStopped: stopped.has(service.service) },
         context,
       ),
     );
@@ -82,7 +86,7 @@ export function drawServices({ steps, services, current }, stopped, context) {
     ...(services.some((service) => metricsOf(service).estimated)
       ? [h("p", { class: "hint" }, ESTIMATE_HINT)]
       : []),
-    ...inexactNote(services.map(metricsOf)),
+    ...inexactNote(figures.map(metricsOf)),
     ...(rest > 0 ? [h("p", { class: "hint" }, `${plural(rest, "more service")} not shown.`)] : []),
   ];
 }
@@ -90,19 +94,13 @@ export function drawServices({ steps, services, current }, stopped, context) {
 /**
  * @param {ServiceRow} service
  * @param {ServiceRow | undefined} figures The values to show; undefined if it has no current spans.
- * @param {{timesS: number[], stepMin: number, isStopped: boolean}} options
+ * @param {{period: Interval, timesS: number[], stepMin: number, isStopped: boolean}} options `period`
+ *   is what the figures cover.
  * @param {RenderContext} context
  */
-function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }) {
+function row(service, figures, { period, timesS, stepMin, isStopped }, { range, colour }) {
   const metrics = figures && metricsOf(figures);
   const name = service.service;
-  // Links cover the whole range, so they need its queries.
-  const linked = figures?.background ? figures : service;
-  const urlOf = (/** @type {string} */ traceql) =>
-    buildUrl("/search", { traceql, ...rangeParams(range) });
-  /** @type {(text: string, outcome: import("../services/figure_links.js").Outcome, className?: string) => HTMLElement} */
-  const traces = (text, outcome, className) =>
-    traceLink(text, metricsOf(linked), outcome, urlOf, className);
   const { points = [] } = service;
   const byTime = new Map(points.map((point) => [point.start / 1e6, point]));
   const [rates, errors, p95s] = /** @type {const} */ (["callsPerSecond", "errorRatio", "p95"]).map(
@@ -116,15 +114,15 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
     "small",
     {},
     isStopped && h("span", { class: "mark warn" }, "silent"),
-    linked.background && backgroundMark(),
+    (figures?.background || service.background) && backgroundMark(),
     !metrics && points.length > 0 && ` none since ${clockTime(lastMs)}`,
     metrics?.rejected
-      ? traces(`${formatRatio(rejectedRatio(metrics))} rejected`, "rejected")
+      ? figureLink(`${formatRatio(rejectedRatio(metrics))} rejected`, metrics, "rejected", period)
       : null,
-    figures?.sessions && h("span", {}, " sessions: ", separateFigures(figures.sessions, range)),
-    figures?.retries && h("span", {}, " retries: ", separateFigures(figures.retries, range)),
+    figures?.sessions && h("span", {}, " sessions: ", separateFigures(figures.sessions, period)),
+    figures?.retries && h("span", {}, " retries: ", separateFigures(figures.retries, period)),
     figures?.healthChecks &&
-      h("span", {}, " health checks: ", separateFigures(figures.healthChecks, range)),
+      h("span", {}, " health checks: ", separateFigures(figures.healthChecks, period)),
   );
   return h(
     "tr",
@@ -140,24 +138,20 @@ function row(service, figures, { timesS, stepMin, isStopped }, { range, colour }
       ),
     ),
     metricCell(
-      traces(metrics ? formatRate(metrics) : "0", "all"),
+      metrics ? figureLink(formatRate(metrics), metrics, "all", period) : h("span", {}, "0"),
       rates,
       `peak ${rate(top(rates))}`,
     ),
     metricCell(
       metrics?.errors
-        ? traces(formatRatio(metrics.errorRatio), "failed", failureClass(metrics))
+        ? figureLink(formatRatio(metrics.errorRatio), metrics, "failed", period)
         : h("span", {}, metrics?.calls ? "0%" : "–"),
       errors,
       `peak ${formatRatio(top(errors))}`,
       top(errors) >= RED_RATIO ? "bad" : "quiet",
     ),
     metricCell(
-      metrics?.calls
-        ? traceLink(formatMicros(metrics.p95), metricsOf(linked), "all", (query) =>
-            urlOf(atLeast(query, metrics.p95)),
-          )
-        : h("span", {}, "–"),
+      metrics?.calls ? percentileLink(metrics, "p95", period) : h("span", {}, "–"),
       p95s,
       `peak ${formatMicros(top(p95s))}`,
     ),
