@@ -82,7 +82,7 @@ class _CallsBetweenServices:
     def __init__(self, edge: CallMetrics, client: Scope, server: Scope) -> None:
         is_message = edge.connection == Connection.MESSAGING
         kind = SpanKind.PRODUCER if is_message else SpanKind.CLIENT
-        self._sent = client.of_kind(kind)
+        self._is_message, self._sent = is_message, client.of_kind(kind)
         # Only within one service, or to tell requests from messages, do the span kinds matter.
         if (edge.client, edge.client_namespace) == (edge.server, edge.server_namespace):
             self._parents = self._sent
@@ -97,7 +97,14 @@ class _CallsBetweenServices:
         )
 
     def all(self) -> str:
-        queries = [self._by_callee()]
+        """Return a query for one span of each call: the one whose duration the edge shows."""
+        if self._is_message:
+            return self._by_callee()
+        queries = [f"{self._received.spans()} < {self._sent.spans()}"]
+        if self._parents != self._sent:
+            # Any other parent also measures unrelated work.
+            others = self._parents.spans("kind != client")
+            queries.append(f"{others} > {self._received.spans()}")
         if self._sent_to_address:
             queries.append(self._sent_to_address.spans())
         return union_of(queries)

@@ -173,3 +173,23 @@ def test_versions_count_outcomes(client):
         "1": (1, 0),
         "2": (1, 1),
     }
+
+
+def test_query_of_an_edge_finds_each_call_once_with_the_duration_that_is_shown():
+    spans = Recording()
+    call = {"kind": SpanKind.CLIENT, "facts": {"server.address": "backend"}}
+    top = spans.add("web GET /", 1, 5)
+    answered = spans.add("web answered", 1, 0.3, parent=top, **call)
+    spans.add("api called by a client span", 1, 0.1, parent=answered)
+    spans.add("web unanswered", 2, 0.3, parent=top, error="timeout", **call)
+    spans.add("api called by another span", 3, 0.1, parent=top)
+    client = query_client(spans.batch())
+    [edge] = _get(client, "service-graph")["calls"]
+
+    query = {"query.traceql": edge["traces"]["all"]}
+    found = _get(client, "spans", **query)["result"]["resourceSpans"]
+
+    scopes = [scope for group in found for scope in group["scopeSpans"]]
+    names = sorted(span["name"] for scope in scopes for span in scope["spans"])
+    assert edge["calls"] == 3
+    assert names == ["answered", "called by another span", "unanswered"]
