@@ -76,6 +76,13 @@ class Selection(NamedTuple):
         is_counted &= self.is_counted_at(cells.rows["minute"])
         return bool((is_counted & self.of_lane(cells)).any())
 
+    def wait_s(self, fate: Array, until_s: float) -> float:
+        """Return a message's wait. That of a backlog ends with the range, like its age."""
+        if self.figure == "waiting":
+            return float(min(until_s, self.minutes.stop * 60) - fate["queued_s"])
+        is_waiting = fate["state"] == State.WAITING
+        return float(until_s - fate["queued_s"] if is_waiting else waits_s(fate))
+
     def among(self, fates: Table) -> Array:
         """Return the selected fates: the newest first, but of a backlog the oldest."""
         rows = fates.rows[self.of_lane(fates)]
@@ -99,11 +106,11 @@ def messages(
     for fates, events in ledger.fates(selection.minutes, present, selection.has_any):
         rows = selection.among(fates)
         for fate in rows[offset:]:
-            yield _message(fate, events.rows, present.until_s)
+            yield _message(fate, events.rows, selection.wait_s(fate, present.until_s))
         offset = max(offset - len(rows), 0)
 
 
-def _message(fate: Array, events: Array, until_s: float) -> QueueMessage:
+def _message(fate: Array, events: Array, wait_s: float) -> QueueMessage:
     message = QueueMessage(
         state=_STATES.get(int(fate["state"]), "unknown"),
         count=int(fate["count"]),
@@ -111,8 +118,6 @@ def _message(fate: Array, events: Array, until_s: float) -> QueueMessage:
     )
     if fate["partition"] >= 0:
         message["partition"] = int(fate["partition"])
-    is_waiting = fate["state"] == State.WAITING
-    wait_s = float(until_s - fate["queued_s"] if is_waiting else waits_s(fate))
     if wait_s >= 0:
         message["waitNano"] = round(wait_s * NS_PER_S)
     if fate["send"] >= 0:
