@@ -80,7 +80,7 @@ def test_overview_separates_rejections_and_background_work(page, ui):
 
 def test_current_figures_of_the_overview_link_to_their_own_period(page, ui):
     page.goto(f"{ui}/?lookback=1h")
-    expect(page.get_by_text("Figures cover the last 2 to 3 minutes")).to_be_visible()
+    expect(page.get_by_text("last 2 to 3 minutes. Trends")).to_be_visible()
 
     links = page.locator(".home-services td a")
     addresses = links.evaluate_all("links => links.map((each) => each.search.slice(1))")
