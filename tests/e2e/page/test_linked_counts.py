@@ -1,95 +1,189 @@
-"""A browser test that follows the linked counts and ratios of pages, and counts what it finds."""
+"""Browser tests that follow every linked figure of every view, and count what they find."""
 
+import csv
 import re
 from collections.abc import Iterator
-from functools import cache, partial
-from itertools import pairwise
-from random import Random
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from importlib import resources
+from operator import itemgetter
+from urllib.parse import unquote_plus, urlsplit
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Browser, Page, expect
 
-from kit.page.spans import send
+from kit.page import every_view
+from kit.page.figure_checks import FigureChecks
+from kit.page.figures import linked_figures, wait_until_loaded
+from kit.page.listings import Listings
+from kit.page.watch import Watch
 from kit.processes.stack import StackProcess
 from kit.stack.incident_traffic import incidents_at
-from kit.stack.recording import MYSQL, Recording, http
-from zerostate.stack.otlp import SpanKind
 
 pytestmark = [pytest.mark.browser, pytest.mark.e2e, pytest.mark.slow]
 
-_OUTAGE_S = range(400, 640)
-_ROUTES = ("GET /cart", "GET /cart", "GET /cart", "POST /pay")
+_VISITS = [
+    ("/", "Recent traces", 15),
+    ("/?{range}", "Recent traces", 18),
+    ("/search?traceql=disk", "Also matching", 4),
+    ("/search?traceql={{ status = error }}&show=spans", "Common attributes", 1),
+    ("/trace/{report}", "GET /price", 0),
+    ("/trace/{report}?view=statistics", "GET /price", 4),
+    ("/trace/{report}?view=flame", "GET /price", 0),
+    ("/compare?a={report}&b={other_report}", "GET /price", 8),
+    ("/import", "Import", 0),
+    ("/incidents", "mysql", 0),
+    ("/incidents/{incident}", "130 affected users", 14),
+    ("/errors", "disk is full", 0),
+    ("/errors?group={group}", "Search for similar traces", 0),
+    ("/queries", "UPDATE stock", 0),
+    ("/queues", "Scheduled jobs", 12),
+    ("/queues?queue={queue}", "Partition 1", 27),
+    ("/running", "export", 2),
+    ("/logs", "disk is full", 0),
+    ("/services", "Health checks", 51),
+    ("/services?table=calls", "postgresql", 48),
+    ("/service?name=shop&compare=errors", "baseline spans", 23),
+    ("/service?name=prices&compare=versions", "baseline spans", 26),
+    ("/service?name=prices&operation=GET /price&compare=slow", "baseline spans", 8),
+    ("/service?name=gateway", "baseline spans", 24),
+    ("/service?name=mailer", "baseline spans", 18),
+    ("/service-metrics?service=shop", "orders.late", 0),
+    ("/tasks", "render", 0),
+    ("/task/{task}", "Execution on bob", 0),
+    ("/job/{job}", "part-13.csv", 0),
+    ("/network", "Gossip propagation", 1),
+    ("/alerts", "Failures", 0),
+    ("/about", "Storage", 0),
+]
+"""The path of a view, a text that shows that it has data, and its least number of figures."""
 
-_COUNT = re.compile(r"([\d,]+)(?: of [\d,]+| (?:span|trace|request)s?| failed)?")
-_RATIO = re.compile(r"[\d.]+%")
+_EXPAND = """sections => Promise.all(sections.filter((each) => !each.open).map((each) =>
+  new Promise((resolve) => {
+    each.addEventListener("toggle", () => resolve());
+    each.open = true;
+  })))"""
+
+
+@dataclass(frozen=True)
+class Site:
+    """A populated stack, the values for the paths of its views, and a page that shows them."""
+
+    url: str
+    values: dict[str, str]
+    page: Page
+    checks: FigureChecks
+
+    def open(self, path: str) -> Page:
+        self.page.goto(self.url + path.format_map(self.values))
+        return self.page
 
 
 @pytest.fixture(scope="module")
-def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """Yield a stack with an outage of 1,200 requests, of which most have no error status."""
-    random, spans = Random(5), Recording()
-    for number in range(760 * 5):
-        at_s = number / 5
-        error = "disk is full" if int(at_s) in _OUTAGE_S else None
-        name, status = random.choice(_ROUTES), http(500 if error else 200)
-        is_marked = error and random.random() < 0.2
-        top = spans.add(
-            f"shop {name}", at_s, 0.02, facts=status, error="" if is_marked else None
-        )
-        user = "heavy" if random.random() < 0.3 else f"user-{random.randrange(40)}"
-        call = {"kind": SpanKind.CLIENT, "facts": MYSQL | {"user.id": user}}
-        spans.add("shop query", at_s + 0.001, parent=top, error=error, **call)
-    with StackProcess(tmp_path_factory.mktemp("counts")) as stack:
-        send(stack, *spans.batch().resource_spans, ago_min=20)
-        yield stack.ready["ui"]
+def site(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    directory = tmp_path_factory.mktemp("counts")
+    rules = directory / "alerts.yaml"
+    rules.write_text(every_view.RULES)
+    with (
+        StackProcess(directory / "data", "--alerts", str(rules)) as stack,
+        # The shared page cannot be used, because a clock cannot be uninstalled.
+        browser.new_context(viewport={"width": 1440, "height": 900}) as context,
+    ):
+        end_s = every_view.populate(stack)
+        # Relative ranges then cover the same spans, however long the tests take.
+        context.clock.set_fixed_time(end_s + 10)
+        page, watch = context.new_page(), Watch()
+        watch.attach(page)
+        checks = FigureChecks(Listings(page), end_s - every_view.LENGTH_S)
+        yield Site(stack.ready["ui"], _path_values(stack, end_s), page, checks)
+        assert watch.problems == []
 
 
-def _links(page: Page) -> list[tuple[str, str]]:
-    """Return the address and text of each link to a search, once the page has loaded."""
-    expect(page.locator("main .card, main table").first).to_be_visible()
-    expect(page.locator("[aria-busy]")).to_have_count(0)
-    return page.locator('main a[href^="/search"]').evaluate_all(
-        "links => links.map((each) => [each.href, each.textContent.trim()])"
+def _path_values(stack: StackProcess, end_s: int) -> dict[str, str]:
+    incidents = incidents_at(stack.ready["ui"])
+    outage = max(incidents, key=itemgetter("affectedRequests"))
+    groups = stack.get("/api/zs/errors")["groups"]
+    [queue] = (
+        q for q in stack.get("/api/zs/queues")["queues"] if q["queue"] == "mails"
     )
+    start, end = (
+        datetime.fromtimestamp(at_s, UTC).strftime("%FT%TZ")
+        for at_s in (end_s - 600, end_s - 300)
+    )
+    return {
+        "range": f"start={start}&end={end}",
+        "incident": outage["id"],
+        "group": next(each["id"] for each in groups if "disk" in str(each)),
+        "queue": queue["id"],
+        "report": every_view.REPORT_IDS[0],
+        "other_report": every_view.REPORT_IDS[1],
+        "task": every_view.TASK_ID,
+        "job": every_view.JOB_ID,
+    }
 
 
-def _found(page: Page, href: str) -> int:
-    """Return the number of results of a search, with all its pages."""
-    page.goto(href)
-    status = page.locator(".results-head")
-    expect(status).to_contain_text(re.compile(r"\d (span|trace)"))
-    while (text := status.inner_text()).startswith("Newest"):
-        page.get_by_role("button", name=re.compile(r"^Load \d+ more")).click()
-        expect(status).not_to_contain_text(text.splitlines()[0])
-    return int(re.match(r"[\d,]+", text)[0].replace(",", ""))
+def test_every_view_of_the_router_is_visited() -> None:
+    router = resources.files("zerostate.stack.ui").joinpath("static/app.js").read_text()
+    views = re.search(r"const VIEWS = \[\n(.*?)\n\];", router, re.DOTALL)[1]
+    patterns = re.findall(r"\[/(\^.*\$)/,", views)
+    paths = [urlsplit(path).path for path, _, _ in _VISITS]
+
+    assert len(patterns) == views.count("import(")
+    assert [p for p in patterns if not any(re.match(p, path) for path in paths)] == []
 
 
 @pytest.mark.parametrize(
-    ("path", "count"),
-    [
-        ("/", 1),
-        ("/services", 1),
-        ("/service?name=shop&compare=errors", 5),
-        ("/incidents/{id}", 14),
-    ],
+    ("path", "text", "least"), _VISITS, ids=[v[0] for v in _VISITS]
 )
 def test_linked_figures_find_what_they_state(
-    page: Page, url: str, path: str, count: int
+    site: Site, path: str, text: str, least: int
 ) -> None:
-    [incident] = incidents_at(url)
-    page.goto(url + path.format(id=incident["id"]))
-    if "incidents" in path:
-        expect(page.get_by_text("41 affected users")).to_be_visible()
-    links, found = _links(page), cache(partial(_found, page))
+    page = site.open(path)
+    expect(page.locator("main")).to_contain_text(text)
+    wait_until_loaded(page)
+    # Some sections request their data when they are expanded.
+    page.locator("main details").evaluate_all(_EXPAND)
+    wait_until_loaded(page)
+    expect(page.get_by_test_id("notice-error")).to_have_count(0)
+    figures = linked_figures(page)
 
-    checked = 0
-    for (previous, _), (href, text) in pairwise([("", ""), *links]):
-        if match := _COUNT.fullmatch(text):
-            assert f"{found(href):,}" == match[1], href
-            checked += 1
-        elif _RATIO.fullmatch(text):
-            # The rate beside it links to all requests.
-            assert f"{found(href) / found(previous):.1%}" == text, href
-            checked += 1
+    faults = []
+    for figure in figures:
+        try:
+            site.checks.check(figure)
+        except AssertionError as error:
+            link = unquote_plus(figure.url.removeprefix(site.url))
+            faults.append(f"{figure.label} '{figure.text}': {error}\n    {link}")
 
-    assert checked == count
+    assert not faults, "\n".join(faults)
+    assert len(figures) >= least
+
+
+def test_show_more_lists_all_affected_users(site: Site) -> None:
+    page = site.open("/incidents/{incident}")
+    card = page.locator(".card").filter(has_text="130 affected users")
+    more = card.get_by_role("button", name="Show more users")
+    users = card.get_by_role("rowheader")
+    expect(more).to_be_visible()
+
+    while more.is_visible():
+        shown = users.count()
+        more.click()
+        expect(users).not_to_have_count(shown)
+
+    assert sorted(users.all_text_contents()) == sorted(every_view.USERS)
+    failed = [int(n) for n in card.locator("td:last-child").all_text_contents()]
+    assert sum(failed) == every_view.FAILURES
+    [*_, last] = (each for each in linked_figures(page) if each.label == "Failed")
+    site.checks.check(last)
+
+
+def test_download_has_all_affected_users(site: Site) -> None:
+    page = site.open("/incidents/{incident}")
+
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Download all as CSV").click()
+
+    _, *rows = csv.reader(download.value.path().read_text("utf-8-sig").splitlines())
+    assert sorted(row[0] for row in rows) == sorted(every_view.USERS)
+    assert sum(int(row[-1]) for row in rows) == every_view.FAILURES

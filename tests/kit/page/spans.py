@@ -1,6 +1,7 @@
 """Sample traces for the web UI tests."""
 
 import time
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
@@ -36,7 +37,13 @@ RIGHT_TO_LEFT: Final = "שלום \u202eevil"
 
 def send(stack: StackProcess, *spans: ResourceSpans, ago_min: int = 1) -> None:
     """Export `spans`, shifting `T0_NS` to `ago_min` minutes ago."""
-    shift_ns = time.time_ns() - ago_min * 60_000 * MS_NS - T0_NS
+    send_shifted(stack, spans, time.time_ns() - ago_min * 60_000 * MS_NS - T0_NS)
+
+
+def send_shifted(
+    stack: StackProcess, spans: Iterable[ResourceSpans], shift_ns: int
+) -> None:
+    """Export `spans`, adding `shift_ns` to their times."""
     moved = [
         replace(
             of,
