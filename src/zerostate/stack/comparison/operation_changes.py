@@ -44,6 +44,7 @@ from zerostate.trace_analysis.incidents.measure.contrast import (
 )
 from zerostate.trace_analysis.incidents.measure.scales import Scale
 from zerostate.trace_analysis.incidents.measure.statistics import is_increase
+from zerostate.trace_analysis.incidents.shared.thresholds import MIN_SHARE
 from zerostate.trace_analysis.reading.columns.requests import RequestColumns
 from zerostate.trace_analysis.reading.columns.spans import Array, Spans
 from zerostate.trace_analysis.reading.requests import Outcome
@@ -257,7 +258,8 @@ def _change(now: Calls, before: Calls) -> tuple[float, float]:
         before.errors / before.weight,
         before.stored,
     )
-    if contrast([Feature(None, failures)]):
+    # A few new errors are significant too, but must not outrank every slowdown.
+    if contrast([Feature(None, failures)]) and abs(failures.rise) >= MIN_SHARE:
         candidates.append((3 if failures.rise > 0 else -1, abs(failures.rise)))
     latencies = [(2, before.p50_s, now.p50_s)]
     if min(now.stored, before.stored) >= _MIN_TAIL_CALLS:

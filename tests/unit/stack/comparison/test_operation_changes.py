@@ -47,6 +47,13 @@ def test_error_regressions_rank_above_latency_regressions():
     ]
 
 
+def test_few_new_errors_rank_below_a_latency_regression():
+    before = {"few errors": (10_000, 0, 0.2, 0.1), "slower": (10_000, 0, 0.2, 0.1)}
+    now = {"few errors": (10_000, 10, 0.2, 0.1), "slower": (10_000, 0, 2.0, 1.0)}
+
+    assert _order(before, now) == ["slower", "few errors"]
+
+
 def test_median_change_ranks_above_noise_in_the_tail():
     before = {
         "tail": (50, 0, 0.1, 0.05),
