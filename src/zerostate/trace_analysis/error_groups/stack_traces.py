@@ -51,6 +51,7 @@ _JVM_FRAME: Final = re.compile(r"\s+at ([^\s(]+)\(([^():]*)(?::(\d+))?\)(?: ~?\[
 _V8_FRAME: Final = re.compile(
     r"\s+at (?:async )?(?:([^(]+) \()?(.+?):(\d+):(\d+)\)?(?: \{|,)?$"
 )
+_V8_BUILT_IN: Final = re.compile(r"\s+at [^(]+ \((?:<anonymous>|index \d+|native)\)")
 _BROWSER_FRAME: Final = re.compile(
     r"^([^@:\n]*)@([a-z-]+:\S+):(\d+):(\d+)$", re.MULTILINE
 )
@@ -123,9 +124,10 @@ def frame_in(line: str) -> Frame | None:
     line = _in_english(line.rstrip())
     if match := PYTHON_LOCATION.match(line) or _PHP_FRAME.match(line):
         return Frame(match[1] or "", "")
+    if _V8_BUILT_IN.match(line):
+        return Frame("<native>", "")
     if _AT_LINE.match(line):
-        # V8 prints no location for its built-in functions.
-        return _at_frame(line) or Frame("<native>", "")
+        return _at_frame(line)
     # The first frame of Ruby has the message, and no "from".
     if (match := _RUBY_FRAME.match(line)) and match[1]:
         return Frame(match[2], match[4])

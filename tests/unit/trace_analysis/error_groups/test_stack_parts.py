@@ -40,6 +40,17 @@ def test_stack_parts_mark_the_frames_that_identify_an_error(text):
     assert bool(root_cause("E", "", text).frames) == (text in _APPLICATION)
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        ' at [Source: (String)"{}"; line: 1, column: 2] (through reference chain: Cart["id"])',
+        "  at least one item is required (got 0)",
+    ],
+)
+def test_message_that_starts_like_a_frame_is_not_hidden_among_library_frames(line):
+    assert list(stack_parts(line)) == [StackPart("message", line.strip())]
+
+
 def test_stack_parts_keep_the_source_of_a_frame_and_shorten_its_path():
     text = (
         '  |   File "/srv/v12/cart.py", line 7, in total\n'
