@@ -25,10 +25,15 @@ from zerostate.stack.findings.population import population_of
 from zerostate.stack.findings.schemas import RankedFinding
 from zerostate.stack.selection.fitting import sample_traces
 from zerostate.stack.selection.window import Window
-from zerostate.stack.store import Durations, Reader
+from zerostate.stack.store import Durations, Reader, Trace
 from zerostate.stack.store.aggregates.failure_shapes import VERSION_KEY
 from zerostate.stack.store.aggregates.span_metrics import MAX_DURATION_NS, MINUTE_NS
-from zerostate.stack.store.capabilities.analysis import TIMEOUT, Analysis, Population
+from zerostate.stack.store.capabilities.analysis import (
+    TIMEOUT,
+    Analysis,
+    Population,
+    SpanRange,
+)
 from zerostate.stack.store.context.omissions import has_omission
 from zerostate.stack.traceql.parser import condition_of
 from zerostate.stack.traceql.syntax import Filter, Relation, Structural, StructuralMode
@@ -226,11 +231,7 @@ class LatencyAnalyser:
                 f"< {modes.threshold_ns}ns",
             )
         )
-        # The newest slow requests may all stem from one stall.
-        samples = []
-        for spans, count in ((slow, _SLOW_TRACES), (fast, _FAST_TRACES)):
-            sample = await self._analysis.sampled_traces(spans, count)
-            samples.append(await sample_traces(self._analysis, sample.trace_ids))
+        samples = await self._samples(slow, fast)
         if not await asyncio.to_thread(has_suspects, *samples):
             return None
         comparison = await asyncio.to_thread(Comparison, operation, *samples)
@@ -240,6 +241,23 @@ class LatencyAnalyser:
             if finding := await self._confirm(window, explanation):
                 return explanation, finding
         return None
+
+    async def _samples(
+        self, slow: SpanRange, fast: SpanRange
+    ) -> tuple[list[Trace], list[Trace]]:
+        """Return slow and fast traces. Up to half of the fast ones are chosen to be concurrent."""
+        # The newest slow requests may all stem from one stall.
+        sample = await self._analysis.sampled_traces(slow, _SLOW_TRACES)
+        slow_traces = await sample_traces(self._analysis, sample.trace_ids)
+        if not (starts_ns := [each.start_ns for each in slow_traces]):
+            return [], []
+        # Only concurrent requests single out an instance, which may have run only briefly.
+        concurrent = fast._replace(first_ns=min(starts_ns), last_ns=max(starts_ns))
+        ids: list[bytes] = []
+        for spans, count in ((concurrent, _FAST_TRACES // 2), (fast, _FAST_TRACES)):
+            ids += (await self._analysis.sampled_traces(spans, count)).trace_ids
+        chosen = list(dict.fromkeys(ids))[:_FAST_TRACES]
+        return slow_traces, await sample_traces(self._analysis, chosen)
 
 
 def _is_steady(old: _Investigation, window: Window, new: _Modes) -> bool:

@@ -195,6 +195,21 @@ def test_slow_instance_is_found_only_beside_a_fast_one(slow_s, expected):
     assert [each["subject"] for each in body["findings"]] == expected
 
 
+@pytest.mark.parametrize("first_ms", [0, 59_000])
+def test_slow_pod_is_found_if_it_ran_for_a_small_part_of_the_range(first_ms):
+    def pod(name, times_ms, duration_ms):
+        fields = {"duration_ms": duration_ms, "kind": SpanKind.SERVER}
+        spans = (span(n + 1, 1, "GET /", start_ms=n, **fields) for n in times_ms)
+        return of_service("shop", *spans, resource=(("k8s.pod.name", name),))
+
+    steady = pod("a", range(0, 60_000, 50), 10)
+    brief = pod("b", range(first_ms + 25, first_ms + 1000, 50), 900)
+
+    body = _get("findings", steady, brief)
+
+    assert [each["subject"] for each in body["findings"]] == ["k8s.pod.name = b"]
+
+
 @pytest.mark.parametrize(
     ("key", "is_found"), [("portfolio", True), ("thread.name", False)]
 )
