@@ -51,6 +51,12 @@ def test_message_that_starts_like_a_frame_is_not_hidden_among_library_frames(lin
     assert list(stack_parts(line)) == [StackPart("message", line.strip())]
 
 
+def test_frame_of_the_jvm_without_a_source_is_of_a_library():
+    [part] = stack_parts("\tat shop.Cart.total(Unknown Source)")
+
+    assert part.kind == "library"
+
+
 def test_stack_parts_keep_the_source_of_a_frame_and_shorten_its_path():
     text = (
         '  |   File "/srv/v12/cart.py", line 7, in total\n'

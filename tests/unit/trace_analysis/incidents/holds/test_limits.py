@@ -89,8 +89,8 @@ def test_brief_lack_of_users_is_not_listed_while_health_checks_are_served(
 
 @pytest.mark.parametrize(
     ("first_request_s", "notified"),
-    [(0, ["web"]), (1_800, [])],
-    ids=["steady demand", "first session"],
+    [(0, ["web"]), (60, ["web"]), (1_800, [])],
+    ids=["steady demand", "demand after warming up", "first session"],
 )
 def test_health_checks_excuse_a_service_only_if_it_has_lacked_users_before(
     first_request_s, notified

@@ -79,3 +79,9 @@ def test_contrast_lists_a_small_difference_only_if_it_is_exclusive(counts, expec
 @pytest.mark.parametrize(("prior", "expected"), [(0, []), (3, ["a"])])
 def test_contrast_adds_prior_evidence(prior, expected):
     assert _subjects(Feature("a", Counts(4, 10, 2, 10), prior=prior)) == expected
+
+
+def test_operation_in_which_a_feature_is_rarer_is_no_evidence_for_it():
+    strata = [Counts(180, 180, 10, 10), Counts(0, 20, 400, 990)]
+
+    assert _subjects(Feature("a", Counts(180, 200, 410, 1_000), strata=strata)) == []
