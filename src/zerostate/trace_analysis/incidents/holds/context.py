@@ -190,6 +190,15 @@ class HoldContext:
         )
 
     @property
+    def has_other_jobs(self) -> bool:
+        """Whether it is a worker that ran occasional jobs before it first became busy.
+
+        If those stop too, their own tracks show it.
+        """
+        end_s = self.activity.period.start_s - PAST_STEP_S
+        return self.is_worker and len(self.requests(end_s - LONG_S, end_s)) > 0
+
+    @property
     def is_alive(self) -> bool:
         """Whether the health checks, metrics or logs of the service continue."""
         return self.signs.of_service or self.serves_probes

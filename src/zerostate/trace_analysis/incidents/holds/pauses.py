@@ -64,7 +64,8 @@ def judge(context: HoldContext) -> Iterator[BoundedHold]:
     )
     if change.share == 1 and is_frequent and _may_have_finished(context):
         # Even in production, a service that goes on may finish a batch.
-        stop = Stop.IN_PRODUCTION if change.track.series.operation else Stop.AMBIGUOUS
+        goes_on = change.track.series.operation or context.has_other_jobs
+        stop = Stop.IN_PRODUCTION if goes_on else Stop.AMBIGUOUS
         hold = Hold(_RULE, _FINISHED(), change.alarm_s, is_final=True)
         yield BoundedHold(hold, stop=stop)
     if change.track.series.operation or change.share < 1:

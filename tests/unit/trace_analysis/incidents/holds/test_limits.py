@@ -43,6 +43,17 @@ def test_new_service_that_stops_is_reported_in_production_and_visible_elsewhere(
     assert [each["active"] for each in body["holds"]] == [True] * is_held
 
 
+@pytest.mark.parametrize(("last_job_s", "notified"), [(14_000, []), (8_000, ["cron"])])
+def test_end_of_a_batch_is_no_outage_of_a_worker_whose_rare_jobs_continue(
+    last_job_s, notified
+):
+    spans = _shop(14_000)
+    spans.serve("cron reconcile", range(0, last_job_s, 1_200), kind=SpanKind.INTERNAL)
+    spans.serve("cron export", range(7_400, 7_880, 3), kind=SpanKind.INTERNAL)
+
+    assert _notified(spans.incidents(14_000)) == notified
+
+
 def test_few_other_requests_witness_a_stop_in_production():
     spans = _shop(600).serve("web GET /cart", range(0, 600, 2))
     spans.serve("shop GET /item", range(600, 1_500, 40))
