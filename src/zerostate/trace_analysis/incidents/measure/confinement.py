@@ -125,24 +125,33 @@ def confinement(
     value is new.
     """
     is_other = ~requests.is_affected & (requests.is_earlier == is_against_past)
-    operations = np.unique(requests.operations[requests.is_affected]).tolist()
-    strata = [requests.operations == code for code in operations]
-    features = []
-    for at, (has_value, has_key, preference, prior) in enumerate(conditions):
-        sides = requests.is_affected, is_other & has_key
-        own = [_counts(has_value, *(side & each for side in sides)) for each in strata]
-        features.append(Feature(at, _counts(has_value, *sides), preference, own, prior))
+    features = [
+        _feature(at, requests, each, is_other & each.has_key)
+        if _covers(requests, each)
+        # It was tried too, and so adds to the chance that another one fits.
+        else Feature(at, Counts(0, 0, 0, 0))
+        for at, each in enumerate(conditions)
+    ]
     for found in contrast(features):
-        condition = conditions[found.subject]
-        if found.is_decisive and _covers(requests, condition):
-            is_new = _is_new(requests, condition)
-            if is_new or not is_against_past:
-                hits, size, other_hits, others = map(int, found.counts)
-                proof = Confinement(
-                    hits, size, other_hits, others, is_new, is_against_past
-                )
-                return found.subject, proof
+        is_new = _is_new(requests, conditions[found.subject])
+        if found.is_decisive and (is_new or not is_against_past):
+            hits, size, other_hits, others = map(int, found.counts)
+            proof = Confinement(hits, size, other_hits, others, is_new, is_against_past)
+            return found.subject, proof
     return None
+
+
+def _feature(
+    at: int, requests: ComparedRequests, condition: Condition, is_other: Array
+) -> Feature[int]:
+    has_value, is_affected = condition.has_value, requests.is_affected
+    strata = [
+        _counts(has_value, is_own & is_affected, is_own & is_other)
+        for code in np.unique(requests.operations[is_affected]).tolist()
+        for is_own in [requests.operations == code]
+    ]
+    counts = _counts(has_value, is_affected, is_other)
+    return Feature(at, counts, condition.preference, strata, condition.prior)
 
 
 def _counts(has_value: Array, is_affected: Array, is_other: Array) -> Counts:
