@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes.episode import Episode
 from zerostate.trace_analysis.incidents.measure.tracks import FAILURES
@@ -61,8 +60,6 @@ def _share(episode: Episode) -> float:
 
 def subject_of(episode: Episode) -> tuple[bool, str, str]:
     """Return whether requests fail, their error template, and the host or attribute they share."""
-    errors = (e.value("error") for e in episode.reasons if e.kind == "exception")
-    error = message_key(episode.error) or message_key(next(errors, ""))
     parts = [str(episode.subject)] if episode.mechanism in PLACES else []
     for reason in episode.reasons:
         if reason.kind in ("attribute", "flag") and isinstance(reason.claim, Fact):
@@ -72,4 +69,4 @@ def subject_of(episode: Episode) -> tuple[bool, str, str]:
                 isinstance(condition, Fact) and condition.values["operator"] != "="
             )
             parts.append(reason.kind if is_size else str(condition))
-    return episode.effect in FAILURES, error, " ".join(parts)
+    return episode.effect in FAILURES, episode.error_key, " ".join(parts)

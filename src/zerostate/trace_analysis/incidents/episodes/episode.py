@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from zerostate.trace_analysis.error_groups.fingerprint import message_key
 from zerostate.trace_analysis.incidents.detector.records import Reason
 from zerostate.trace_analysis.incidents.episodes.charts import (
     Chart,
@@ -174,6 +175,12 @@ class Episode:
     def resumed_s(self) -> float:
         """When its stopped workers consumed again, or 0."""
         return _figure(self.evidence, "resumed_s")
+
+    @property
+    def error_key(self) -> str:
+        """The template of its error message, or else of the exception behind its failures."""
+        thrown = (e.value("error") for e in self.reasons if e.kind == "exception")
+        return message_key(self.error) or message_key(next(thrown, ""))
 
     @property
     def is_backlog(self) -> bool:

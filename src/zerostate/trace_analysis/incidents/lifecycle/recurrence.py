@@ -231,8 +231,8 @@ def _is_same_fault(last: Episode, episode: Episode, pause_s: float) -> bool:
     if _have_other_reasons(last, episode):
         return False
     # One error is one fault, whichever routes happen to be called.
-    if message_key(episode.error):
-        return message_key(episode.error) == message_key(last.error)
+    if episode.error_key and last.error_key:
+        return episode.error_key == last.error_key
     shared = {(e.service, e.series_operation) for e in last.operations} & {
         (e.service, e.series_operation) for e in episode.operations
     }

@@ -23,6 +23,7 @@ from zerostate.trace_analysis.incidents.lifecycle.unexplained import unexplained
 from zerostate.trace_analysis.incidents.measure.charges import Series, Signal
 from zerostate.trace_analysis.incidents.measure.summaries import Summary
 from zerostate.trace_analysis.incidents.measure.tracks import Effect, Track
+from zerostate.trace_analysis.incidents.shared.facts import fact
 
 
 def test_reason_about_the_requests_of_a_minor_episode_is_not_the_incidents():
@@ -43,6 +44,27 @@ def test_reason_about_the_requests_of_a_minor_episode_is_not_the_incidents():
 
     assert Incident([main, minor], [change]).reasons == reasons[1:]
     assert Incident([minor], [change]).reasons == reasons
+
+
+@pytest.mark.parametrize(("error", "count"), [("KeyError: 'a'", 1), ("OSError", 2)])
+def test_one_exception_in_two_routes_is_one_incident(error, count):
+    def episode(operation, start_s, text):
+        series = Series("", "web", operation, Signal.OWN, "web", "web")
+        change = Change(
+            track=Track(series, Effect.FAILING),
+            step_s=10,
+            start_s=start_s,
+            alarm_s=start_s + 10,
+            checkpoints=(Progress(900, 800, 800, 900),),
+            usual_gap_s=1,
+        )
+        claim = fact("exception", error=text)
+        reason = Reason("exception", claim, "", EvidenceQuery("traces", ""))
+        return replace(episode_without_spans(change), reasons=(reason,))
+
+    episodes = episode("GET /a", 100, "KeyError: 'a'"), episode("GET /b", 200, error)
+
+    assert len(assemble(episodes, {}, {}, [], [])) == count
 
 
 @pytest.mark.parametrize(("minor_s", "starts_s"), [(170, [200]), (50, [50, 200])])
