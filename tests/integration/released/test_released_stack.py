@@ -106,15 +106,18 @@ def with_selected_spans(value, select):
             if "calls" in value and "traces" in value:
                 queries = value["traces"].items()
                 fields["traces"] |= {k: select(q) for k, q in queries if k != "inexact"}
+                if "client" in value and "all" in value["traces"]:
+                    # The releases selected either span of a call, or both.
+                    fields["traces"]["all"] = select(value["traces"]["all"], "trace:id")
             if "service" in value and value.get("condition"):
                 fields["condition"] = select(f"{{ {value['condition']} }}")
             return fields
     return value
 
 
-def selected_spans(stack, client, body, query):
+def selected_spans(stack, client, body, query, by="trace:id, span:id"):
     params = {
-        "q": f"({query}) | count_over_time() by (trace:id, span:id)",
+        "q": f"({query}) | count_over_time() by ({by})",
         "start": body["start"] * 1000,
         "end": body["end"] * 1000,
     }

@@ -76,11 +76,11 @@ def incident_json(incident: Incident, chart: Chart, now_s: float) -> schemas.Inc
         "path": [{"name": name, "operation": step} for name, step in main.path],
         "example": _example(main.example),
         "healthyExample": _example(healthy) if healthy else None,
+        "serviceCondition": spans.condition,
         "series": {
             "signal": chart.series.signal.value,
             "resource": chart.series.subsystem,
             "service": chart.series.service,
-            "serviceCondition": spans.condition,
             "operation": chart.series.operation,
             "unit": _UNITS[chart.effect],
             "startTimeUnixNano": nanos(chart.start_s),

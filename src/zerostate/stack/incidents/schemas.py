@@ -32,7 +32,6 @@ class SignalSeries(TypedDict):
     signal: str
     resource: str
     service: str
-    serviceCondition: str
     operation: str
     unit: str
     startTimeUnixNano: str
@@ -146,6 +145,7 @@ class Incident(TypedDict):
     example: ExampleSpan
     healthyExample: ExampleSpan | None
     series: SignalSeries
+    serviceCondition: str
 
 
 class Incidents(TypedDict):

@@ -668,6 +668,7 @@ export interface Incident {
   example: ExampleSpan;
   healthyExample: ExampleSpan | null;
   series: SignalSeries;
+  serviceCondition: string;
 }
 
 export interface Incidents {
@@ -1656,7 +1657,6 @@ export interface SignalSeries {
   signal: string;
   resource: string;
   service: string;
-  serviceCondition: string;
   operation: string;
   unit: string;
   startTimeUnixNano: string;

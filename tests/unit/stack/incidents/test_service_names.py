@@ -48,7 +48,7 @@ def test_incident_does_not_hide_the_error_logs_of_a_namesake():
     assert sorted(causes(each)[0] for each in found) == ["blog/web", "shop/web"]
     for each in found:
         in_namespace = f'namespace = "{causes(each)[0].removesuffix("/web")}"'
-        assert in_namespace in each["series"]["serviceCondition"]
+        assert in_namespace in each["serviceCondition"]
 
 
 def test_incident_from_logs_has_the_display_name_and_keeps_its_id():

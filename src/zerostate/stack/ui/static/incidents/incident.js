@@ -303,7 +303,7 @@ function signalCard(page, incident) {
     periods: bandsOf(incident),
     deployments: events.then((found) => deploymentMarks(found?.deployments ?? [])),
     onSelect: (startMs, endMs) =>
-      page.navigate(tracesWith({ startMs, endMs, lookback: "" }, series.serviceCondition)),
+      page.navigate(tracesWith({ startMs, endMs, lookback: "" }, incident.serviceCondition)),
   });
   return h("section", { class: "card" }, chart, deploymentCommits(events));
 }

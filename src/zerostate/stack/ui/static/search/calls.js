@@ -30,7 +30,7 @@ import { significantTokens, tokens, unquoted } from "./tokens.js";
  */
 
 /** The operators of a query, with empty braces for each span filter. */
-const SHAPE = /^(\{\}>\{\}|\(\{\}>\{\}\)(\|\|\((\{\}!?<)?\{\}\))+)$/;
+const SHAPE = /^(\{\}[<>]\{\}|\(\{\}[<>]\{\}\)(\|\|\((\{\}(!?<|>))?\{\}\))+)$/;
 
 /** The shape of requests that are selected by their contents; see `writeSelection`. */
 const CONTENTS_SHAPE = /^(\(\{\}\|\|\(\{\}<<\{\}\)\)(&&|$))+$/;
@@ -112,6 +112,8 @@ function stagesOf(query) {
 function describeCalls(query) {
   const { shape, filters } = outline(query);
   if (!SHAPE.test(shape)) return "";
+  // A query that selects the caller's spans names the callee first.
+  if (/^\(?\{\}</.test(shape)) [filters[0], filters[1]] = [filters[1], filters[0]];
   const services = filters.map(([first]) => serviceOf(first));
   const [caller, callee] = services;
   if (!services.every((name) => name && (name === caller || name === callee))) return "";
