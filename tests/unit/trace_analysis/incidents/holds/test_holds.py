@@ -211,8 +211,11 @@ def _sessions(count, idle_s, probed_s=None):
     return _body(spans, now_s)
 
 
-def test_first_pause_of_a_new_service_that_still_runs_is_only_listed():
-    [incident] = _sessions(1, 600, 600)["incidents"]
+def test_first_pause_of_a_service_that_waited_for_its_first_user_is_only_listed():
+    spans = _beside_shop(range(1_800, 3_600, 5), 0, 4_200)
+    spans.serve("web GET /healthz", range(0, 4_200, 10))
+
+    [incident] = _body(spans, 4_200)["incidents"]
 
     assert incident["hold"]["reason"].startswith("It is still running")
 
