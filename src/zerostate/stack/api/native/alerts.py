@@ -52,7 +52,7 @@ from zerostate.stack.api.native.schemas import (
     SentNotifications,
     TrialDeliveries,
 )
-from zerostate.stack.api.params import get_param, parse_duration_ns
+from zerostate.stack.api.params import get_param, parse_duration_ns, read_body
 from zerostate.stack.api.responses import json_response, v3_errors
 from zerostate.stack.queues.stored import StoredQueues
 from zerostate.stack.store import LogReader, Reader
@@ -190,16 +190,10 @@ class AlertsApi:
     async def _check(self, request: Request) -> Response:
         since = get_param(request.query_params, "since")
         since_ns = parse_duration_ns(*since) if since else DEFAULT_SINCE_NS
-        body = bytearray()
-        async for part in request.stream():
-            body += part
-            if len(body) > MAX_SETTINGS_BYTES:
-                raise InvalidQueryError(
-                    f"rules file exceeds the limit of {MAX_SETTINGS_BYTES} bytes"
-                )
+        body = await read_body(request, MAX_SETTINGS_BYTES)
         name = Path("rules")
         try:
-            rules = parse_rules(decode_text(bytes(body), name), name)
+            rules = parse_rules(decode_text(body, name), name)
         except ConfigError as error:
             raise InvalidQueryError(str(error)) from error
         period = await self._backtest_range(since_ns)
